@@ -35,6 +35,7 @@ mod server;
 mod startup;
 pub mod statements;
 mod upgrade;
+mod uploads;
 mod usage;
 
 pub use self::ballots::{AuditEntry, Ballots, NamedMember, OpenBallot, OwnerRequest};
@@ -78,4 +79,5 @@ pub use self::server::{
 };
 pub use self::startup::{BOOTSTRAPPING, Bootstrap, BootstrapStage, Standing, Starting};
 pub use self::upgrade::{UpgradeConsent, UpgradeMember, UpgradeStatus, UpgradeStep};
+pub use self::uploads::Upload;
 pub use self::usage::{AccountUsage, ResourceUsage, ShareBallot, Usage};

@@ -116,6 +116,8 @@ pub enum ProblemCode {
     UnknownMethod,
     /// The route does not exist.
     UnknownPath,
+    /// Too few members hold an erasable value that the transaction writes.
+    ValueMissing,
     /// A code that a later release has added.
     #[serde(untagged)]
     Other(String),

@@ -29,8 +29,8 @@ pub enum Task {
     Check,
     /// Sends the requests in the outbox.
     Send,
-    /// Uploads the forgettable values of those requests.
-    Upload,
+    /// Finds out whether the erasures among those requests are complete.
+    CheckErasures,
     /// Has the age of the oldest request, whichever task it is waiting for.
     Settle,
     /// Downloads forgettable values.

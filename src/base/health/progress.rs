@@ -104,7 +104,7 @@ impl Progress {
             Task::Copy => "copying the changes",
             Task::Check => "checking the schema ledger",
             Task::Send => "sending the requests in ledger.outbox",
-            Task::Upload => "uploading the forgettable values in ledger.outbox",
+            Task::CheckErasures => "checking the erasures in ledger.outbox",
             Task::Settle => "settling the requests in ledger.outbox",
             Task::Fetch => "fetching forgettable values",
             Task::Clean => "deleting old requests and agreements",

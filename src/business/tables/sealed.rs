@@ -59,7 +59,7 @@ impl Unopened {
             Content::Unreadable(Unreadable::NoReader) => Self::NoReader,
             Content::Unreadable(Unreadable::Encrypted(error)) => Self::Encrypted(*error),
             Content::Forgotten => Self::Encrypted(ConfidentialError::Forgotten { key }),
-            Content::Unreadable(_) | _ => Self::Encrypted(ConfidentialError::Undelivered { key }),
+            Content::Unreadable(_) | _ => Self::Encrypted(ConfidentialError::Unavailable { key }),
         }
     }
 }

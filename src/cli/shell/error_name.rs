@@ -230,7 +230,6 @@ pub enum ErrorName {
     ReadersChanged,
     ReaderNotDeclared,
     CompanyNotAdmitted,
-    ValueUndelivered,
     RepairUnfinished,
     NoPrivateFields,
     FieldHidden,

@@ -452,6 +452,11 @@ impl Api {
         self.upload(Method::PUT, path, body, limit).await
     }
 
+    /// Like [`Api::put`], with a `POST` request.
+    pub async fn post(&self, path: &str, body: Bytes, limit: Duration) -> Result<(), AskError> {
+        self.upload(Method::POST, path, body, limit).await
+    }
+
     /// Sends `body`, checks that the response is successful JSON, and discards it.
     pub(crate) async fn upload(
         &self,

@@ -454,7 +454,7 @@ impl EntryReader<'_> {
                 }
                 Some(failure)
             }
-            Content::Unreadable(Unreadable::Undelivered) => Some(self.undelivered(entry)),
+            Content::Unreadable(Unreadable::Unavailable) => Some(self.unavailable(entry)),
             Content::Unreadable(Unreadable::NoReader) if self.reveals => Some(Failure::refused(
                 ErrorName::NeedsReader,
                 "its space is confidential, and no reader was named",
@@ -473,10 +473,10 @@ impl EntryReader<'_> {
         }
     }
 
-    fn undelivered(&self, entry: &Entry) -> Failure {
+    fn unavailable(&self, entry: &Entry) -> Failure {
         if is_private(&entry.key) {
             let key = entry.stored_key.clone();
-            return self.failure(Error::Confidential(ConfidentialError::Undelivered { key }));
+            return self.failure(Error::Confidential(ConfidentialError::Unavailable { key }));
         }
 
         let key = terminal::bytes(&entry.key);
@@ -484,9 +484,9 @@ impl EntryReader<'_> {
         match self.source {
             ReadSource::Members(_) => Failure::refused(
                 ErrorName::ValueUnavailable,
-                format!("none of the contacted members has the value of {key} yet"),
-                "try again, or list more members with --api. If the write was interrupted, its \
-                 author must repeat it",
+                format!("none of the contacted members has the value of {key}"),
+                "list more members with --api. If none of them has the value, its author must \
+                 write it again",
             ),
             ReadSource::Archive(..) => Failure::refused(
                 ErrorName::NotArchived,

@@ -1,50 +1,39 @@
 //! Writes and erases the values of spaces that are both confidential and forgettable.
 //!
-//! The ledger gets only the stand-in of an envelope, which is uploaded after the write is durable.
+//! The ledger gets only the stand-in of an envelope, which is uploaded before the write is signed.
 //!
 //! Invariants:
 //! - Once the envelope is erased, nothing that remains lets anyone compute it from a guess of the
 //!   value, not even with the writer's key. Its nonce is therefore random, or comes from a random
 //!   seed that the caller erases (see `prepared`). Enforced by `Deliveries`.
-//! - A write with an id keeps that nonce in a file, but only until the envelope is delivered. If
-//!   the write is never finished, a later write with an id or a `forget` removes the file after 24
-//!   hours. Enforced by `deliver` and `deliveries_of`.
-//! - A stand-in is sent only if its envelope can be uploaded, if it has executed already, or if
-//!   it can never succeed. It would otherwise replace a value with nothing. Enforced by
-//!   `require_deliverable`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Problem, ProblemCode, Submitted};
-use consortium_committee::Height;
+use consortium_api::{ProblemCode, Submitted};
 use consortium_confidential::{Names, Space};
 use consortium_crypto::{Digest, PublicKey, sha256};
-use consortium_engine_client::unstable::{Execution, random_bytes};
+use consortium_engine_client::unstable::random_bytes;
 use consortium_records::{
-    Agreement, Code, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in,
-    stand_in, with_size_class,
+    Agreement, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in, stand_in,
+    with_size_class,
 };
 
-use super::memory::Memory;
 use super::opener::Fetched;
 use super::{ConfidentialError, Keyring, Sealer, forms, is_private};
+use crate::ClientError;
 use crate::write::salting::Salted;
-use crate::{ClientError, Keystore};
 
-/// The start of the names of the files with nonces.
+/// The start of the names of the files that list the documents of an unfinished write.
 const PENDING: &str = "pending-";
-/// How long the nonce of an interrupted write is kept, which is as long as its id lasts.
+/// How long such a file is kept, which is as long as the write's id lasts.
 const PENDING_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// The forgettable values of one operation.
 #[derive(Default)]
-pub(super) struct Deliveries {
+pub(crate) struct Deliveries {
     nonce: Option<Digest>,
-    /// Where the nonce is saved.
-    file: Option<(Memory, String)>,
-    /// The envelopes to upload, by their stored keys.
-    envelopes: Vec<(Bytes, Bytes)>,
+    envelopes: Vec<Salted>,
     /// The values for which the stand-in of an earlier attempt is repeated.
     repeated: Vec<Repeated>,
     longest_bytes: usize,
@@ -58,12 +47,17 @@ struct Repeated {
 }
 
 impl Deliveries {
-    /// Begins a write whose caller keeps `nonce` until the envelopes are delivered.
+    /// Begins a write whose caller keeps `nonce` until the write is settled.
     pub(super) fn with_nonce(nonce: Digest) -> Self {
         Self {
             nonce: Some(nonce),
             ..Self::default()
         }
+    }
+
+    /// Returns the envelopes to upload.
+    pub(crate) fn values(&self) -> &[Salted] {
+        &self.envelopes
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -124,8 +118,8 @@ impl Deliveries {
             return Ok((stored_key, saved.clone()));
         }
 
-        self.envelopes
-            .push((stored_key.clone(), sealed.envelope.into()));
+        let envelope = salted(stored_key.clone(), sealed.envelope.into());
+        self.envelopes.push(envelope);
         Ok((stored_key, stand_in))
     }
 }
@@ -210,73 +204,7 @@ impl Keyring {
         Ok(false)
     }
 
-    /// Begins or resumes the write with `id`. A new nonce is saved only for a first attempt.
-    pub(super) fn deliveries_of(
-        &self,
-        keystore: &Keystore,
-        id: &str,
-        is_first: bool,
-    ) -> Result<Deliveries, ClientError> {
-        let client = self.client();
-        let rules = &client.shared.rules;
-        // A write that was interrupted before a restore has its nonce under the old chain.
-        let predecessor = rules
-            .genesis()
-            .and_then(|genesis| Some(genesis.successor_of?.chain));
-        let memory = Memory::new(Some(keystore.clone()), *rules.chain(), predecessor);
-        memory.expire(PENDING, PENDING_AGE)?;
-
-        let name = sha256(&[client.public().as_bytes(), id.as_bytes()]);
-        let name = format!("{PENDING}{name}.json");
-        let mut nonce = memory.read(&name)?;
-        if nonce.is_none() && is_first {
-            memory.write(&name, nonce.insert(Digest(random_bytes()?)))?;
-        }
-
-        Ok(Deliveries {
-            nonce,
-            file: Some((memory, name)),
-            ..Deliveries::default()
-        })
-    }
-
-    /// Fails if the write with `id` repeats a saved attempt that could still succeed, but can no
-    /// longer compute that attempt's envelopes.
-    pub(super) async fn require_deliverable(
-        &self,
-        deliveries: &Deliveries,
-        keystore: &Keystore,
-        id: &str,
-    ) -> Result<(), ClientError> {
-        if deliveries.repeated.is_empty() {
-            return Ok(());
-        }
-
-        let client = self.client();
-        let shared = &client.shared;
-        let Some(saved) = shared.saved_operation(keystore, shared.rules.chain(), id)? else {
-            return Ok(());
-        };
-        if shared.proved_attempt(id).await.is_some() || client.is_id_used(id).await? {
-            return Ok(());
-        }
-
-        // The ledger's verdict tells the caller for certain what became of its id. Only an erasure
-        // guarantees a rejection, because another write could remove any other reason meanwhile.
-        let tried = client.shared.dry_run_unchecked(&saved).await;
-        if tried.is_ok_and(|tried| tried.result.code == Code::Erased as u16) {
-            return Ok(());
-        }
-
-        let message = "the ledger does not know the first attempt with this id, and its erasable \
-                       values can no longer be uploaded, so nothing more was written";
-        let help = "Check the history of its keys, and repeat the write with a new id if it has \
-                    had no effect.";
-        let problem = Problem::new(410, ProblemCode::Expired, message, help);
-        Err(ClientError::Refused { problem })
-    }
-
-    /// Saves the `documents` of the write with `id` like its nonce, or removes them if it has none.
+    /// Saves the `documents` of the write with `id` for a retry, or removes them if it has none.
     pub(crate) fn keep_attachments(
         &self,
         id: &str,
@@ -302,40 +230,15 @@ impl Keyring {
         format!("{PENDING}{name}-documents.json")
     }
 
-    /// Uploads the envelopes of a durable operation, unless the ledger has rejected it.
-    pub(super) async fn deliver(
-        &self,
-        deliveries: Deliveries,
-        execution: Execution,
-        is_proposal: bool,
-    ) -> Result<(), ConfidentialError> {
-        if execution.is_done {
-            self.upload_all(&deliveries, execution.height, is_proposal)
-                .await?;
-        }
-
-        if let Some((memory, name)) = deliveries.file {
-            memory.remove(&name)?;
-        }
-        Ok(())
-    }
-
-    /// Uploads the envelopes of an operation that has succeeded at `height`.
-    pub(super) async fn upload_all(
+    /// Fails if the earlier attempt that `deliveries` repeats has written another value. A value
+    /// that the members no longer have counts as equal.
+    pub(crate) async fn compare_repeated(
         &self,
         deliveries: &Deliveries,
-        height: Height,
-        is_proposal: bool,
     ) -> Result<(), ConfidentialError> {
-        for (key, value) in &deliveries.envelopes {
-            self.upload(key.clone(), value.clone(), height, is_proposal)
-                .await?;
-        }
-
         for repeated in &deliveries.repeated {
             self.compare(repeated).await?;
         }
-
         Ok(())
     }
 
@@ -344,6 +247,7 @@ impl Keyring {
     pub async fn secure_values(&self, agreement: &Agreement) -> Result<(), ConfidentialError> {
         let proposer = &agreement.proposer;
         let changes = &agreement.ordinary_terms().changes;
+        let mut values = Vec::new();
         for (key, value) in changes.iter().filter(|(key, _)| is_private(key)) {
             let held = value.as_deref().unwrap_or_default();
             let envelope = match self.0.opener.behind(key, &proposer.client, held).await {
@@ -351,32 +255,13 @@ impl Keyring {
                 Err(ConfidentialError::NotReader { .. }) if FieldSpace::of(key).is_some() => None,
                 envelope => envelope?,
             };
-            if let Some(envelope) = envelope {
-                self.upload(key.clone(), envelope, Height(proposer.height), true)
-                    .await?;
-            }
+            values.extend(envelope.map(|envelope| salted(key.clone(), envelope)));
         }
-        Ok(())
+
+        let stored = self.client().store_values(&values).await?;
+        Ok(stored.finish().await?)
     }
 
-    async fn upload(
-        &self,
-        key: Bytes,
-        envelope: Bytes,
-        height: Height,
-        is_proposed: bool,
-    ) -> Result<(), ClientError> {
-        let salted = Salted {
-            stand_in: stand_in(&key, &ENVELOPE_SALT, &envelope),
-            key,
-            salt: ENVELOPE_SALT,
-            value: envelope,
-            is_once: false,
-        };
-        self.client().upload(&salted, height, is_proposed).await
-    }
-
-    /// Fails if an earlier attempt has written another value, or has not delivered its value.
     async fn compare(&self, repeated: &Repeated) -> Result<(), ConfidentialError> {
         let key = &repeated.stored_key;
         let opener = &self.0.opener;
@@ -393,8 +278,16 @@ impl Keyring {
                 }
                 Ok(())
             }
-            Fetched::Lacking => Err(ConfidentialError::Undelivered { key: key.clone() }),
-            Fetched::Forgotten | Fetched::Absent => Ok(()),
+            Fetched::Lacking | Fetched::Forgotten | Fetched::Absent => Ok(()),
         }
+    }
+}
+
+fn salted(stored_key: Bytes, envelope: Bytes) -> Salted {
+    Salted {
+        stand_in: stand_in(&stored_key, &ENVELOPE_SALT, &envelope),
+        key: stored_key,
+        salt: ENVELOPE_SALT,
+        value: envelope,
     }
 }

@@ -107,8 +107,8 @@ pub enum ConfidentialError<E = ClientError> {
         key: Bytes,
     },
     /// The ledger has the salted digest of an encrypted value, but the value cannot be found.
-    #[error("the encrypted value of {} was not delivered, or is gone", key.escape_ascii())]
-    Undelivered {
+    #[error("no copy of the encrypted value of {} was found", key.escape_ascii())]
+    Unavailable {
         /// The stored key.
         key: Bytes,
     },
@@ -175,7 +175,7 @@ impl<E> ConfidentialError<E> {
                 | Self::Unreadable { .. }
                 | Self::Unnamed { .. }
                 | Self::Forgotten { .. }
-                | Self::Undelivered { .. }
+                | Self::Unavailable { .. }
         )
     }
 
@@ -205,7 +205,7 @@ impl<E> ConfidentialError<E> {
             Self::UnsignedReadingKey { who } => Same::UnsignedReadingKey { who },
             Self::OtherKey { who, key } => Same::OtherKey { who, key },
             Self::Forgotten { key } => Same::Forgotten { key },
-            Self::Undelivered { key } => Same::Undelivered { key },
+            Self::Unavailable { key } => Same::Unavailable { key },
             Self::RevokedReader { prefix, who } => Same::RevokedReader { prefix, who },
             Self::Changed { prefix, what } => Same::Changed { prefix, what },
             Self::NotDeclared { company } => Same::NotDeclared { company },

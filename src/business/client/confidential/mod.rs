@@ -62,6 +62,8 @@ pub(crate) use self::forms::{Form, join, split};
 pub(crate) use self::opening::Name;
 pub(crate) use self::place::Place;
 #[cfg(feature = "confidential")]
+pub use self::prepared::PreparedWrite;
+#[cfg(feature = "confidential")]
 pub(crate) use self::prepared::Storage;
 #[cfg(feature = "confidential")]
 pub use self::record_proof::{CheckedRule, ProvedRecord, RecordFile, ShownPart, ShownRecord};

@@ -30,7 +30,8 @@ pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
 const GRANTS_PER_REQUEST: u16 = 32;
 /// The number of cached spaces, and of one space's cached epochs, at which the cache starts over.
 const CACHED_MAX: usize = 1024;
-/// How long a reader waits for an envelope that its writer is probably still uploading.
+/// How long a reader waits for a missing envelope. Release 0.6.0 stores one only after its
+/// transaction, and its members do not ask their peers when a reader needs one.
 const DELIVERY_WAIT: Duration = Duration::from_secs(3);
 const DELIVERY_RETRY: Duration = Duration::from_millis(50);
 /// How long a reader does not wait again after it has waited in vain, so that a writer that uploads
@@ -77,7 +78,7 @@ pub enum Fetched {
     Envelope(Bytes),
     /// It was erased.
     Forgotten,
-    /// The ledger wants it, but it has not been delivered.
+    /// The ledger wants it, but the source does not have it.
     Lacking,
     /// No retained version and no open agreement has it.
     Absent,
@@ -295,7 +296,7 @@ impl<P: Pages> Opener<P> {
             Fetched::Envelope(envelope) => envelope,
             Fetched::Forgotten => return Err(ConfidentialError::Forgotten { key }),
             Fetched::Lacking | Fetched::Absent => {
-                return Err(ConfidentialError::Undelivered { key });
+                return Err(ConfidentialError::Unavailable { key });
             }
         };
 

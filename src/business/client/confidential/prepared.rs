@@ -1,9 +1,9 @@
-//! Splits a write into steps that different processes can take: preparing its bytes, signing them,
-//! and uploading its forgettable values.
+//! Splits a write into steps that different processes can take: preparing its bytes, uploading its
+//! forgettable values, and signing.
 //!
 //! The outbox of `apply` needs this, because it chooses sequence numbers and expiries itself, and
 //! learns results from events. Each write has a secret random *seed*, from which its salts and
-//! nonces are derived. Erase the seed after the upload, because it can confirm a guess of a value.
+//! nonces are derived. Erase the seed once the write is settled, because it can confirm a guess.
 //!
 //! This module only carries out a [`Storage`]. `entries` chooses it, as it does for other writes.
 
@@ -14,13 +14,13 @@ use consortium_api::{Submitted, Wait};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::sha256;
-use consortium_records::Operation;
 use tokio::time::{Instant, timeout};
 
 use super::erasable::Deliveries;
-use super::sealing::Earlier;
 use super::{ConfidentialError, Keyring};
+use crate::write::forgettable::Stored;
 use crate::write::salting::Salted;
+use crate::write::uploads::encode;
 use crate::{ClientError, ForgettableSpace};
 
 /// How long a group waits for the members' distances, which is more than any round trip takes.
@@ -36,28 +36,70 @@ pub(crate) struct Storage {
 }
 
 /// An operation that is safe to sign, with the values that must stay out of its block.
-struct Prepared {
-    operation: Bytes,
-    deliveries: Deliveries,
-    salted: Vec<Salted>,
+pub struct PreparedWrite {
+    /// The bytes to sign, after [`Keyring::store_prepared`].
+    pub operation: Bytes,
+    values: Vec<Salted>,
+}
+
+impl From<Bytes> for PreparedWrite {
+    /// Wraps an operation that has no forgettable values.
+    fn from(operation: Bytes) -> Self {
+        let values = Vec::new();
+        Self { operation, values }
+    }
 }
 
 impl Keyring {
-    /// Returns the bytes to sign for `storage`.
+    /// Seals and salts `storage`, and fails if the members could never accept the result.
+    #[crate::compiled_once]
     pub(crate) async fn prepare_as(
         &self,
         storage: Storage,
         seed: &[u8],
-    ) -> Result<Bytes, ConfidentialError> {
-        let prepared = self.prepare_like(storage, seed, None).await?;
-        let Prepared { operation, .. } = prepared;
+    ) -> Result<PreparedWrite, ConfidentialError> {
+        let Storage {
+            mut operation,
+            forgettable,
+            is_confidential,
+        } = storage;
+        let client = self.client();
 
-        let shared = &self.client().shared;
+        // The other envelopes stay, so their nonce must not reveal that of an erasable one.
+        let mut deliveries = Deliveries::with_nonce(sha256(&[b"erasable", seed]));
+        if is_confidential {
+            let nonce = sha256(&[b"lasting", seed]).0;
+            let sealed = self.seal_like(&operation, &nonce, None, &mut deliveries);
+            operation = Box::pin(sealed).await?;
+        }
+
+        let (operation, mut values) = if forgettable.is_empty() {
+            (deliveries.sized(operation), Vec::new())
+        } else {
+            let id = sha256(&[b"salt", seed]).to_string();
+            Box::pin(client.salted(&forgettable, &id, &operation)).await?
+        };
+        values.extend_from_slice(deliveries.values());
+
+        for salted in &values {
+            encode(salted)?;
+        }
+        let shared = &client.shared;
         shared.check_length(&operation)?;
         shared
             .require_protection(&operation, Instant::now())
             .await?;
-        Ok(operation)
+        Ok(PreparedWrite { operation, values })
+    }
+
+    /// Uploads the forgettable values of `writes`, which may be signed afterwards.
+    ///
+    /// # Errors
+    ///
+    /// Fails if too few members store them.
+    pub async fn store_prepared(&self, writes: &[PreparedWrite]) -> Result<Stored, ClientError> {
+        let values = Vec::from_iter(writes.iter().flat_map(|write| write.values.clone()));
+        self.client().store_values(&values).await
     }
 
     /// Signs operations from [`Keyring::prepare`] as one group, and waits until they are durable.
@@ -77,67 +119,8 @@ impl Keyring {
         shared.send(&submission, sequences).await
     }
 
-    /// Uploads the forgettable values of `storage`, whose prepared form has `executed` at `height`.
-    pub(crate) async fn upload_as(
-        &self,
-        storage: Storage,
-        seed: &[u8],
-        executed: &[u8],
-        height: Height,
-    ) -> Result<(), ConfidentialError> {
-        let is_proposal = Operation::has_agreement_tag(&storage.operation);
-        let prepared = self.prepare_like(storage, seed, Some(executed)).await?;
-
-        for salted in &prepared.salted {
-            if memchr::memmem::find(executed, &salted.stand_in).is_none() {
-                return Err(ClientError::Conflict.into());
-            }
-            self.client().upload(salted, height, false).await?;
-        }
-
-        self.upload_all(&prepared.deliveries, height, is_proposal)
-            .await
-    }
-
     /// Makes later reads include the verified `height`.
     pub fn include(&self, height: Height) {
         self.note_height(height);
-    }
-
-    #[crate::compiled_once]
-    async fn prepare_like(
-        &self,
-        storage: Storage,
-        seed: &[u8],
-        executed: Option<&[u8]>,
-    ) -> Result<Prepared, ConfidentialError> {
-        let Storage {
-            mut operation,
-            forgettable,
-            is_confidential,
-        } = storage;
-        let client = self.client();
-        let mut deliveries = Deliveries::default();
-
-        if is_confidential {
-            // The other envelopes stay, so their nonce must not reveal that of an erasable one.
-            deliveries = Deliveries::with_nonce(sha256(&[b"erasable", seed]));
-            let nonce = sha256(&[b"lasting", seed]).0;
-            let earlier = executed.and_then(|executed| Earlier::of(client.public(), executed));
-            let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
-            operation = Box::pin(sealed).await?;
-        }
-
-        let (operation, salted) = if forgettable.is_empty() {
-            (deliveries.sized(operation), Vec::new())
-        } else {
-            let id = sha256(&[b"salt", seed]).to_string();
-            Box::pin(client.salted(&forgettable, &id, &operation)).await?
-        };
-        Ok(Prepared {
-            operation,
-            deliveries,
-            salted,
-        })
     }
 }

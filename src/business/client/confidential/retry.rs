@@ -62,7 +62,7 @@ impl Keyring {
         };
 
         let outcome = client.repeat(&write.forgettable, named, first, &sealed);
-        self.finish(write, deliveries, outcome.await).await
+        self.finish(deliveries, outcome.await).await
     }
 
     /// Returns whether the write with `id` was sealed again after the attempt with this `outcome`,

@@ -141,8 +141,8 @@ impl Keyring {
     }
 
     /// Seals and submits `operation`, with the idempotency id in `named` if there is one. If a new
-    /// epoch overtakes it, it is sealed again. The values of forgettable spaces are uploaded once
-    /// the operation is durable.
+    /// epoch overtakes it, it is sealed again. The values of forgettable spaces are uploaded
+    /// before the operation is signed.
     ///
     /// # Errors
     ///
@@ -266,22 +266,15 @@ impl Keyring {
         earlier: Option<&Earlier>,
     ) -> Result<(Bytes, Deliveries), ConfidentialError> {
         let operation = &write.operation;
-        let mut deliveries = Deliveries::default();
-        let Some((id, (keystore, attempt_id))) = write.id.zip(named) else {
+        let deliveries = Deliveries::default();
+        let Some((id, _)) = write.id.zip(named) else {
             let nonce = random_bytes::<32>()?;
             return self.seal_with(write, &nonce, earlier, deliveries).await;
         };
 
         // The other envelopes stay, so their nonce must not depend on a forgettable value.
         let of_id = sha256(&[id.as_bytes()]).0;
-        if write.is_erasable {
-            deliveries = self.deliveries_of(keystore, attempt_id, earlier.is_none())?;
-            let (sealed, deliveries) = self.seal_with(write, &of_id, earlier, deliveries).await?;
-            self.require_deliverable(&deliveries, keystore, attempt_id)
-                .await?;
-            return Ok((sealed, deliveries));
-        }
-        if !write.forgettable.is_empty() {
+        if write.is_erasable || !write.forgettable.is_empty() {
             return self.seal_with(write, &of_id, earlier, deliveries).await;
         }
 
@@ -319,24 +312,27 @@ impl Keyring {
         };
 
         let client = &write.client;
+        let stored = client.store_values(deliveries.values()).await?;
         let outcome = client.submit_salting(&write.forgettable, named, sealed, wait);
-        self.finish(write, deliveries, outcome.await).await
+        let outcome = outcome.await;
+        if Execution::of(&outcome).is_some_and(|execution| execution.is_done) {
+            stored.finish().await?;
+        }
+        self.finish(deliveries, outcome).await
     }
 
-    /// Uploads the envelopes of an attempt that has this `outcome`, and returns that.
+    /// Returns the `outcome` of an attempt, unless it repeats one that had other values.
     pub(super) async fn finish(
         &self,
-        write: &Write<'_>,
         deliveries: Deliveries,
         outcome: Result<Submitted, ClientError>,
     ) -> Result<Submitted, ConfidentialError> {
         if let Ok(submitted) = &outcome {
             self.note(submitted);
         }
-        if let Some(execution) = Execution::of(&outcome) {
-            let is_proposal = Operation::has_agreement_tag(&write.operation);
+        if Execution::of(&outcome).is_some_and(|execution| execution.is_done) {
             // This rare step has a large future.
-            Box::pin(self.deliver(deliveries, execution, is_proposal)).await?;
+            Box::pin(self.compare_repeated(&deliveries)).await?;
         }
         Ok(outcome?)
     }

@@ -213,10 +213,10 @@ pub enum Unreadable {
     /// The value is encrypted, and does not open with the reader's key.
     #[error(transparent)]
     Encrypted(Box<ConfidentialError>),
-    /// The ledger has the salted digest of a forgettable value, but the value has not arrived. If
-    /// the write was interrupted, its author must repeat it.
-    #[error("it is forgettable, and has not been delivered")]
-    Undelivered,
+    /// The ledger has the salted digest of a forgettable value, but the source does not have the
+    /// value. An archive may lack it, and before format 7 a writer could stop before its upload.
+    #[error("it is forgettable, and no copy of it was found")]
+    Unavailable,
     /// The space no longer retains the version that the key had at that height or time.
     #[error("its version is no longer retained")]
     NotRetained,
@@ -327,8 +327,8 @@ impl Content {
     pub(super) fn unopened(error: ConfidentialError) -> Self {
         if matches!(error, ConfidentialError::Forgotten { .. }) {
             Self::Forgotten
-        } else if matches!(error, ConfidentialError::Undelivered { .. }) {
-            Self::Unreadable(Unreadable::Undelivered)
+        } else if matches!(error, ConfidentialError::Unavailable { .. }) {
+            Self::Unreadable(Unreadable::Unavailable)
         } else {
             Self::Unreadable(Unreadable::Encrypted(Box::new(error)))
         }

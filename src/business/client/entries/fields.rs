@@ -18,9 +18,9 @@ use consortium_engine_client::unstable::id_in_use;
 use consortium_records::unstable::Cause;
 use consortium_records::{Condition, FieldError, FieldSet, Operation, Query, Update};
 
-use super::retries::{ROUNDS_MAX, id_of_set, require_no_effect};
+use super::retries::{ROUNDS_MAX, id_of_set};
 use super::write::Action;
-use super::{Content, Entries, Error, Unreadable, Written};
+use super::{Content, Entries, Error, Written};
 use crate::confidential::is_private;
 use crate::write::failed_key::rejection_of;
 use crate::write::first_attempt::FirstAttempt;
@@ -52,7 +52,7 @@ impl Entries {
 
         match self.earlier_round(id).await? {
             Some(earlier) => self.merge_like(&split, &earlier).await,
-            None => self.merge_current(&split, id).await,
+            None => self.merge_current(&split).await,
         }
     }
 
@@ -93,7 +93,7 @@ impl Entries {
             let merged = match self.earlier_round(id.as_deref()).await? {
                 Some(earlier) if !is_last && split.has_lost(&earlier) => continue,
                 Some(earlier) => self.merge_like(&split, &earlier).await?,
-                None => self.merge_current(&split, id.as_deref()).await?,
+                None => self.merge_current(&split).await?,
             };
 
             match self.execute(Action::of_update(merged), id.as_deref()).await {
@@ -134,18 +134,11 @@ impl Entries {
         Ok(split)
     }
 
-    /// Sets the fields in the current values of the secret records, for the round with `id`.
-    async fn merge_current(&self, split: &Split, id: Option<&str>) -> Result<Update, Error> {
+    /// Sets the fields in the current values of the secret records.
+    async fn merge_current(&self, split: &Split) -> Result<Update, Error> {
         let mut merged = split.public.clone();
         for (key, set) in &split.secret {
             let entry = self.read(key).await?;
-
-            // An undelivered value is not this write's own here, so the error would be a refusal.
-            if let Some(id) = id
-                && entry.content == Content::Unreadable(Unreadable::Undelivered)
-            {
-                Box::pin(require_no_effect(self, id)).await?;
-            }
 
             let old = entry.value()?;
             let new = set.apply(old.map(|old| &old[..]));

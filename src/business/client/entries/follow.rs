@@ -125,8 +125,7 @@ impl Follower {
     ///
     /// **[`Entries::forget`] cannot reach your copy of them.** You must erase all values that you
     /// have kept of a key when it becomes [`Content::Forgotten`], and of all keys under the prefix
-    /// of a [`Change::Reload`]. A value that is still [`Unreadable::Undelivered`] after a few
-    /// seconds is reported as such, and no later change says that it has arrived.
+    /// of a [`Change::Reload`]. A value that no member has is [`Unreadable::Unavailable`].
     #[must_use]
     pub fn reveal(mut self) -> Self {
         self.opening.entries.fetching = Fetching::All;

@@ -454,7 +454,7 @@ impl Entries {
         let content = match origin.forgettable(&entry.key, stored).await? {
             SaltedValue::Found(salt, value) => return Ok(attach(&text, &salt, &value)),
             SaltedValue::Forgotten => Content::Forgotten,
-            SaltedValue::Missing => Content::Unreadable(Unreadable::Undelivered),
+            SaltedValue::Missing => Content::Unreadable(Unreadable::Unavailable),
         };
         let key = entry.key.clone();
         Err(Error::NoValue { key, content })

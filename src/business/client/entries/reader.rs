@@ -279,7 +279,7 @@ impl Reader {
             }
             Fetched::Envelope(value) => Content::Value(value),
             Fetched::Forgotten => Content::Forgotten,
-            Fetched::Lacking | Fetched::Absent => Content::Unreadable(Unreadable::Undelivered),
+            Fetched::Lacking | Fetched::Absent => Content::Unreadable(Unreadable::Unavailable),
         })
     }
 

@@ -1,11 +1,9 @@
 //! What a bulk write needs to resume without saved state, by comparing its values with the ledger.
 
 use bytes::Bytes;
-use consortium_application::kv;
-use consortium_committee::Height;
 use consortium_records::Version;
 
-use super::{Content, Entries, Error, SaltedValue, StoredForm};
+use super::{Content, Entries, Error};
 use crate::confidential::{ConfidentialError, is_private};
 
 /// An upper bound on what encryption adds to a value, besides a copy of its key.
@@ -54,15 +52,12 @@ impl Entries {
     }
 
     /// Returns the content of a `version` of `stored_key` that the caller has read itself.
-    ///
-    /// If this client has written `expected` there with repeatable salts, but has not uploaded it,
-    /// that is the content. The upload is then finished, unless this `is_dry_run`.
     pub async fn open_resuming(
         &self,
         stored_key: &Bytes,
         version: &Version,
-        expected: &[u8],
-        is_dry_run: bool,
+        _expected: &[u8],
+        _is_dry_run: bool,
     ) -> Result<Content, Error> {
         if version.is_forgotten {
             return Ok(Content::Forgotten);
@@ -70,32 +65,6 @@ impl Entries {
         let Some(held) = &version.value else {
             return Ok(Content::Absent);
         };
-
-        // An ordinary read would wait for an upload that nobody is making.
-        let height = Height(version.height);
-        if !is_private(stored_key) && StoredForm::of(stored_key, held) == StoredForm::Digest {
-            match self.reader.origin().forgettable(stored_key, held).await? {
-                SaltedValue::Found(_, value) => return Ok(Content::Value(value)),
-                SaltedValue::Forgotten => return Ok(Content::Forgotten),
-                SaltedValue::Missing => {}
-            }
-
-            let client = &self.writer()?.client;
-            let put = kv::Operation::Put {
-                key: stored_key,
-                value: expected,
-            };
-            let put = Bytes::from(put.to_bytes().map_err(Error::invalid)?);
-            if let Some(space) = client.inspect(&put).await?.first()
-                && client.repeatable_digest(space, stored_key, expected)? == held
-            {
-                if !is_dry_run {
-                    let uploaded = client.upload_again(space, stored_key, expected, height);
-                    uploaded.await?;
-                }
-                return Ok(Content::Value(Bytes::copy_from_slice(expected)));
-            }
-        }
 
         // An inherited version has a height of the predecessor, for which a lookup would wait.
         let state = self.writer()?.client.shared.known_height();

@@ -17,7 +17,7 @@ use consortium_engine_client::unstable::{id_in_use, id_of_attempt};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
+use super::{Checked, Entries, Error, StoredForm};
 use crate::confidential::{ConfidentialError, split};
 use crate::{Client, ClientError, Keystore};
 
@@ -162,13 +162,6 @@ impl Entries {
 /// Returns whether `error` says that the present state of the ledger does not allow the write.
 pub(super) fn is_refusal(error: &Error) -> bool {
     match error {
-        // The write itself has executed, and only its value is missing.
-        Error::NoValue {
-            content: Content::Unreadable(Unreadable::Undelivered),
-            ..
-        }
-        | Error::Confidential(ConfidentialError::Undelivered { .. }) => false,
-
         // An operation that is invalid now has always been.
         Error::Client(error @ ClientError::Refused { problem }) => {
             error.is_closed_key()

@@ -91,7 +91,7 @@ async fn only_plain_values_are_values() {
     const PRIVATE_KEY: &str = "_private/alice/deals/17";
     let value = |value: Bytes| Content::Value(value);
     let no_reader = || Content::Unreadable(Unreadable::NoReader);
-    let undelivered = Content::Unreadable(Unreadable::Undelivered);
+    let unavailable = Content::Unreadable(Unreadable::Unavailable);
     let with_epoch = Bytes::from([&digest()[..], b"@1"].concat());
     let (new, old) = (GENESIS_VERSION, 2);
 
@@ -108,7 +108,7 @@ async fn only_plain_values_are_values() {
         ("records", new, "kept", digest(), value("Ada".into())),
         ("records", new, "erased", digest(), Content::Forgotten),
         ("records", new, "closed", digest(), Content::Closed),
-        ("records", new, "lost", digest(), undelivered),
+        ("records", new, "lost", digest(), unavailable),
         ("records", new, PRIVATE_KEY, envelope(), no_reader()),
         ("records", new, PRIVATE_KEY, digest(), no_reader()),
         ("records", new, PRIVATE_KEY, with_epoch, no_reader()),

@@ -15,7 +15,7 @@ use super::reader::Fetching;
 use super::records::read_ahead::read_ahead_of;
 use super::retries::unless_attempted;
 use super::source::Origin;
-use super::{Checked, Content, Entries, Error, StoredForm, Unreadable};
+use super::{Checked, Entries, Error, StoredForm};
 use crate::ClientError;
 
 /// A write that begins when it is awaited, and ends when it is durable.
@@ -242,7 +242,6 @@ impl Entries {
             Err(Error::Client(ClientError::Refused { problem }))
                 if id.is_some() && problem.code == ProblemCode::AlreadyExecuted =>
             {
-                Box::pin(self.require_delivery(&checked, &action)).await?;
                 (None, Vec::new())
             }
             Err(error) => return Err(error),
@@ -308,21 +307,6 @@ impl Entries {
             key.escape_ascii()
         )))
     }
-
-    /// Fails if the earlier attempt whose result has been pruned has left a digest without a value.
-    async fn require_delivery(&self, checked: &Checked, action: &Action) -> Result<(), Error> {
-        if checked.forgettable_spaces().is_empty() && checked.confidential_keys().is_empty() {
-            return Ok(());
-        }
-
-        for (key, _) in action.values() {
-            let entry = self.read(key).await?;
-            if entry.content == Content::Unreadable(Unreadable::Undelivered) {
-                return Err(entry.no_value());
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Action {
@@ -377,8 +361,8 @@ impl Action {
 impl PendingWrite {
     /// Gives the write an idempotency id of 1 to 128 bytes.
     ///
-    /// Repeating the write with the same id executes nothing new, finishes an interrupted upload,
-    /// and returns the first result. `docs/use/clients.md` says for how long that holds.
+    /// Repeating the write with the same id executes nothing new, and returns the first result.
+    /// `docs/use/clients.md` says for how long that holds.
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
         self

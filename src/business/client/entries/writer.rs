@@ -13,8 +13,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 #[cfg(feature = "confidential")]
-use consortium_committee::Height;
-#[cfg(feature = "confidential")]
 use consortium_records::Who;
 #[cfg(feature = "confidential")]
 use consortium_rulebook::Mismatch;
@@ -25,7 +23,7 @@ use super::retries::is_refusal;
 use super::source::Origin;
 use super::{Entries, Error};
 #[cfg(feature = "confidential")]
-use crate::confidential::{ConfidentialError, Keyring, Storage, is_private_write};
+use crate::confidential::{ConfidentialError, Keyring, PreparedWrite, Storage, is_private_write};
 use crate::confidential::{is_possible, private_keys, split};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
@@ -257,26 +255,17 @@ impl Writer {
     }
 }
 
-/// The steps of a write whose caller signs, sends and uploads at different times.
+/// The steps of a write whose caller signs and sends it later.
 #[cfg(feature = "confidential")]
 impl Keyring {
     /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
-    pub async fn prepare(&self, operation: Bytes, seed: &[u8]) -> Result<Bytes, ConfidentialError> {
-        let storage = storage_of(self.client(), operation).await?;
-        self.prepare_as(storage, seed).await
-    }
-
-    /// Uploads the forgettable values of `operation`, whose prepared form has `executed` at
-    /// `height`. Fails with [`ClientError::Conflict`] if that was made with another seed or key.
-    pub(crate) async fn upload_prepared(
+    pub async fn prepare(
         &self,
         operation: Bytes,
         seed: &[u8],
-        executed: &[u8],
-        height: Height,
-    ) -> Result<(), ConfidentialError> {
+    ) -> Result<PreparedWrite, ConfidentialError> {
         let storage = storage_of(self.client(), operation).await?;
-        self.upload_as(storage, seed, executed, height).await
+        self.prepare_as(storage, seed).await
     }
 }
 

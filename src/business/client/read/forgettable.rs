@@ -21,14 +21,11 @@ type Downloaded = Result<SaltAndValue, AskError>;
 /// The newest versions of a key, as far as a writer of forgettable values needs them.
 pub(crate) struct History {
     pub(crate) versions: Vec<StoredVersion>,
-    /// Whether these are all retained versions, in a state that is recent enough.
-    pub(crate) is_whole: bool,
 }
 
 pub(crate) struct StoredVersion {
     /// `None` for a deletion.
     pub(crate) value: Option<Bytes>,
-    pub(crate) is_forgotten: bool,
 }
 
 impl Members {
@@ -56,7 +53,7 @@ impl Members {
     }
 
     /// Like [`Members::forgettable_with_salt`], but the answer that the value is gone needs f + 1
-    /// members. It has no proof, and callers stop waiting for such a value or skip its upload.
+    /// members. It has no proof, and callers stop waiting for such a value.
     #[crate::compiled_once]
     pub(crate) async fn confirmed_forgettable(
         &self,
@@ -108,15 +105,13 @@ impl Members {
             page => page?.into(),
         };
 
-        let is_whole = page.answer.next.is_none() && page.height >= known;
         let mut versions = Vec::new();
         for entry in page.answer.entries {
             versions.extend(entry.version.map(|version| StoredVersion {
                 value: version.value,
-                is_forgotten: version.is_forgotten,
             }));
         }
-        Ok(History { versions, is_whole })
+        Ok(History { versions })
     }
 }
 

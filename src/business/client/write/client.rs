@@ -13,10 +13,9 @@ use consortium_crypto::SecretKey;
 use consortium_engine_client as engine;
 use consortium_engine_client::unstable::{STALE_EPOCH_CODE, shared_of, with_safeguard};
 use consortium_records::Code;
-use tokio::sync::Semaphore;
 
-use super::forgettable::UPLOADS_MAX;
 use super::guard::{Checks, Guard, Policy};
+use super::uploads;
 use crate::read::shared_queries::SharedQueries;
 use crate::{AskError, ClientError, Members, Options, Transport, TrustRoot};
 
@@ -26,8 +25,7 @@ const _: () = assert!(Code::StaleEpoch as u16 == STALE_EPOCH_CODE);
 /// The state that a client's clones share, in addition to that of the engine's client.
 pub(crate) struct Shared {
     engine: Arc<engine::unstable::Shared>,
-    /// One permit for each forgettable value that is being uploaded.
-    pub(super) uploads: Semaphore,
+    pub(super) uploads: uploads::Queue,
     pub(crate) queries: SharedQueries,
     pub(super) guard: Guard,
 }
@@ -130,7 +128,7 @@ impl From<engine::Client> for Client {
     fn from(client: engine::Client) -> Self {
         let engine = Arc::clone(shared_of(&client));
         let shared = Arc::new(Shared {
-            uploads: Semaphore::new(UPLOADS_MAX),
+            uploads: uploads::Queue::new(),
             queries: SharedQueries::new(engine.writes.clone()),
             guard: Guard::new(&engine.rules, &engine.parameters),
             engine,

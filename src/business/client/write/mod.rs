@@ -18,3 +18,4 @@ pub(crate) mod repeatable;
 pub(crate) mod rule_warnings;
 pub(crate) mod salted_retry;
 pub(crate) mod salting;
+pub(crate) mod uploads;

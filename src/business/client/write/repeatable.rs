@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
-use consortium_committee::Height;
 
 use super::salting::needs_salt;
 use crate::{Client, ClientError, ForgettableSpace};
@@ -35,17 +34,5 @@ impl Client {
         value: &[u8],
     ) -> Result<Bytes, ClientError> {
         Ok(self.salt(space, Some(SALT_ID), key, value)?.stand_in)
-    }
-
-    /// Uploads a value whose digest [`Client::submit_repeatably`] has written at `height`.
-    pub(crate) async fn upload_again(
-        &self,
-        space: &ForgettableSpace,
-        key: &[u8],
-        value: &[u8],
-        height: Height,
-    ) -> Result<(), ClientError> {
-        let salted = self.salt(space, Some(SALT_ID), key, value)?;
-        self.upload(&salted, height, false).await
     }
 }

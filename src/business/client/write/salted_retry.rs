@@ -6,7 +6,7 @@
 //! the id, the keys and everything else are.
 
 use bytes::Bytes;
-use consortium_api::{ProblemCode, Submitted, Wait};
+use consortium_api::{ProblemCode, Submitted};
 use consortium_application::kv;
 use consortium_crypto::Digest;
 use consortium_engine_client::unstable::id_in_use;
@@ -71,7 +71,7 @@ impl Client {
         first: FirstAttempt,
         operation: &[u8],
     ) -> Result<Submitted, ClientError> {
-        let (keystore, id) = named;
+        let (_, id) = named;
         let differences = differences(spaces, operation, &first.operation);
         let differences = differences.ok_or(ClientError::Conflict)?;
 
@@ -87,18 +87,16 @@ impl Client {
             }
         }
 
-        let outcome = match first.outcome {
+        match first.outcome {
             Some(outcome) => outcome,
             None => {
-                let resent = self.submit_named(keystore, id, first.operation, Wait::Durable);
+                let resent = self.submit_with(Some(named), first.operation, &values);
                 match resent.await {
                     Err(ClientError::Conflict) => Err(id_in_use()),
                     outcome => outcome,
                 }
             }
-        };
-        self.upload_after(&outcome, &values).await?;
-        outcome
+        }
     }
 
     /// Returns what the put `operation` would be with each of its key's newest salted digests.
@@ -194,7 +192,6 @@ impl Client {
                     salt,
                     value,
                     stand_in: stand_in.clone(),
-                    is_once: difference.space.is_once,
                 }));
             }
             Ok(None) => None,

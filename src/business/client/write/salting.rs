@@ -27,13 +27,12 @@ pub struct ForgettableSpace {
 }
 
 /// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
+#[derive(Clone)]
 pub(crate) struct Salted {
     pub(crate) key: Bytes,
     pub(crate) salt: [u8; 32],
     pub(crate) value: Bytes,
     pub(crate) stand_in: Bytes,
-    /// Whether the key may be written only once.
-    pub(crate) is_once: bool,
 }
 
 /// The working state while the erasable values in one operation are replaced with salted digests.
@@ -53,7 +52,7 @@ pub(super) struct Salting<'a> {
 impl Client {
     /// Submits `operation`, with the idempotency id in `named`, if any. `spaces` lists the key
     /// prefixes whose values must stay erasable. Such values are replaced with salted digests, and
-    /// are uploaded separately once the operation is durable.
+    /// are uploaded before the operation is signed.
     pub(crate) async fn submit_salting(
         &self,
         spaces: &[ForgettableSpace],
@@ -124,9 +123,8 @@ impl Client {
 
     /// Chooses a salt for `value` and computes the salted digest.
     ///
-    /// The salt is normally random. If the write has an idempotency id, or the key can be written
-    /// only once, a retry must produce the same digest as the first attempt. In those cases the
-    /// salt is derived from the client's secret key, so that a retry can still upload the value.
+    /// The salt is normally random. If the write has an idempotency id, a retry must produce the
+    /// same digest as the first attempt, so the salt is derived from the client's secret key.
     pub(super) fn salt_on(
         &self,
         chain: &Digest,
@@ -135,9 +133,9 @@ impl Client {
         key: &[u8],
         value: &[u8],
     ) -> Result<Salted, ClientError> {
-        let is_once = space.is_once;
-        let salt = match is_once.then_some("").or(id) {
+        let salt = match id {
             Some(id) => {
+                let id = if space.is_once { "" } else { id };
                 let mut hasher = Hasher::new(Domain::Operation);
                 hasher.update(b"salt\0").update(self.shared.secret.seed());
                 hasher.update(chain.as_bytes());
@@ -155,7 +153,6 @@ impl Client {
             salt,
             value: Bytes::copy_from_slice(value),
             stand_in: stand_in(key, &salt, value),
-            is_once,
         })
     }
 }
@@ -177,7 +174,7 @@ impl<'a> Salting<'a> {
         }
     }
 
-    /// Salts and submits `operation`, and then uploads its values.
+    /// Salts `operation`, uploads its values, and then submits it.
     pub(super) async fn submit(
         mut self,
         named: Option<(&Keystore, &str)>,

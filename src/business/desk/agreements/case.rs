@@ -132,7 +132,7 @@ impl Seen {
             return true;
         }
 
-        // The erased fields of a closed record are reported as unavailable, like a late upload.
+        // The erased fields of a closed record are reported as unavailable.
         let is_unavailable = has_become(Hidden::Unavailable);
         if row.changed_at_us() <= self.time_us {
             return is_unavailable;

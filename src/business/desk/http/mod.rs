@@ -117,7 +117,7 @@ impl Server {
         let mut follower = JoinSet::new();
         follower.spawn(async move { desk.mirror.keep_current(&desk).await });
         let desk = Arc::clone(&self.app.desk);
-        follower.spawn(async move { desk.mirror.keep_fetching_late(&desk.client).await });
+        follower.spawn(async move { desk.mirror.keep_checking(&desk.client).await });
 
         tokio::select! {
             never = self.accept() => never,

@@ -44,7 +44,7 @@ pub(crate) struct LocalCopy {
     /// The spaces that are being listed or wait for that.
     pub(super) loads: BTreeMap<String, Loads>,
     pub(super) loads_count: u64,
-    /// The keys whose late values have arrived since the last transaction.
+    /// The keys whose rules could be checked since the last transaction.
     pub(super) completed: BTreeSet<Bytes>,
     /// Each change with the sequence number of its transaction.
     recent: VecDeque<(u64, Item)>,

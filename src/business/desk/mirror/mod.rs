@@ -14,7 +14,6 @@
 mod closings;
 pub(crate) mod copy;
 pub(crate) mod current;
-mod late;
 mod loads;
 mod resume;
 pub(crate) mod row;
@@ -22,6 +21,7 @@ mod saved;
 pub(crate) mod section;
 pub(crate) mod steps;
 pub(crate) mod table;
+mod unchecked;
 mod writers;
 
 use std::path::PathBuf;

@@ -30,8 +30,8 @@ pub(crate) struct Row {
     pub(crate) breach: Option<String>,
     /// Whether a rule could not be checked, for example because no member has served a book.
     pub(crate) is_unchecked: bool,
-    /// The number of values or fields that the members lacked, and that may still be uploaded.
-    pub(super) missing_uploads: usize,
+    /// Whether the record is unreadable because no member has its erasable value.
+    pub(super) is_unavailable: bool,
     pub(super) has_erasable_value: bool,
 }
 
@@ -65,11 +65,6 @@ impl Row {
             Content::Unreadable(_) | _ => Body::Lacking(RecordState::Unreadable),
         };
 
-        let hidden = entry.hidden_fields.iter();
-        let unavailable = hidden.filter(|field| field.reason == Hidden::Unavailable);
-        let is_undelivered = entry.content == Content::Unreadable(Unreadable::Undelivered);
-        let missing_uploads = unavailable.count() + usize::from(is_undelivered);
-
         Self {
             // The entry's bytes would keep its whole page in memory.
             key: Bytes::copy_from_slice(&entry.key),
@@ -83,7 +78,7 @@ impl Row {
             hidden_fields: entry.hidden_fields,
             is_unchecked: dispute.as_ref().is_some_and(|breach| breach.is_unchecked),
             breach: dispute.map(|breach| breach.message),
-            missing_uploads,
+            is_unavailable: entry.content == Content::Unreadable(Unreadable::Unavailable),
             has_erasable_value,
         }
     }
@@ -116,7 +111,7 @@ impl Row {
             hidden_fields: Vec::new(),
             breach: None,
             is_unchecked: false,
-            missing_uploads: 0,
+            is_unavailable: false,
             has_erasable_value: false,
         }
     }
@@ -170,9 +165,7 @@ impl Row {
             Body::Lacking(RecordState::Present | RecordState::Absent) => None,
             Body::Lacking(RecordState::Forgotten) => Some(Lack::Erased),
             Body::Lacking(RecordState::Closed) => Some(Lack::Closed),
-            Body::Lacking(RecordState::Unreadable) if self.missing_uploads == 0 => {
-                Some(Lack::Private)
-            }
+            Body::Lacking(RecordState::Unreadable) if !self.is_unavailable => Some(Lack::Private),
             Body::Lacking(RecordState::Unreadable | RecordState::Withheld) => {
                 Some(Lack::Unavailable)
             }

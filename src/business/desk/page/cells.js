@@ -41,7 +41,7 @@ const HIDDEN = {
   no_key: ["private", "Your desk's key cannot decrypt this field. Ask your administrator."],
   forgotten: ["erased", "This field has been erased."],
   withheld: ["withheld", "The members did not provide this field."],
-  unavailable: ["unavailable", "This field has not been uploaded, or it has been closed."],
+  unavailable: ["unavailable", "No member has this field, or it has been closed."],
   unreadable: ["unreadable", "This field does not decrypt."],
 };
 

@@ -27,9 +27,7 @@ impl Coverage {
             let counts = self.kinds.entry(step.kind).or_default();
             match outcome {
                 Outcome::Done => counts.done += 1,
-                Outcome::Refused(_) | Outcome::Uncertain(_) | Outcome::Undelivered(_) => {
-                    counts.failed += 1
-                }
+                Outcome::Refused(_) | Outcome::Uncertain(_) => counts.failed += 1,
                 Outcome::Skipped => counts.skipped += 1,
             }
             if *outcome != Outcome::Done {

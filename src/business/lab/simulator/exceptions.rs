@@ -32,7 +32,6 @@ pub(crate) enum Reason {
     },
 }
 
-const STORE_FIRST: &str = "Members admit a write only when f + 1 of them hold its erasable values.";
 const DATED_IDS: &str = "An id carries its time, so that a late retry is refused and not executed.";
 
 const EXCEPTIONS: &[Exception] = &[
@@ -54,15 +53,6 @@ const EXCEPTIONS: &[Exception] = &[
             ],
         ],
         reason: Reason::Limit(Limit::ReadersKeepValues),
-    },
-    Exception {
-        name: "interrupted-upload",
-        symptoms: &[ValueLost],
-        when: &[&[JustKilled], &[Erasable]],
-        reason: Reason::Fault {
-            cause: "A client commits an erasable value before it uploads it.",
-            remedy: STORE_FIRST,
-        },
     },
     Exception {
         name: "late-retry-by-a-new-key",
@@ -89,24 +79,6 @@ const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        name: "follower-misses-late-upload",
-        symptoms: &[CopyLacks],
-        when: &[&[Fact::Copy(Program::Follower)], &[WasMissing]],
-        reason: Reason::Fault {
-            cause: "No event announces an upload, and a follower waits only a few seconds.",
-            remedy: STORE_FIRST,
-        },
-    },
-    Exception {
-        name: "desk-misses-late-upload",
-        symptoms: &[CopyLacks],
-        when: &[&[Fact::Copy(Program::Desk)], &[WasMissing], &[DaysPassed]],
-        reason: Reason::Fault {
-            cause: "No event announces an upload, and a desk looks for only two hours.",
-            remedy: STORE_FIRST,
-        },
-    },
-    Exception {
         name: "fixed-value-in-an-erasable-part",
         symptoms: &[FixedFieldChanged],
         when: &[&[Erased], &[Erasable], &[RulebookChanged]],
@@ -119,12 +91,10 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "loss-unlocks-fixed-field",
         symptoms: &[FixedFieldChanged],
-        when: &[&[WasMissing, MayBeRemoved]],
+        when: &[&[MayBeRemoved]],
         reason: Reason::Fault {
-            cause: "A client takes a fixed value that was never uploaded, or that a vote has \
-                    removed, for an absent one.",
-            remedy: "Erasable values are stored before they are committed, and a vote spares the \
-                     records that other companies hold.",
+            cause: "A client takes a fixed value that a vote has removed for an absent one.",
+            remedy: "A vote spares the records that other companies hold.",
         },
     },
     Exception {
@@ -150,23 +120,14 @@ const EXCEPTIONS: &[Exception] = &[
         },
     },
     Exception {
-        name: "lost-upload-blocks-a-write",
-        symptoms: &[ValidRefused],
-        when: &[&[WasMissing]],
-        reason: Reason::Fault {
-            cause: "A write cannot keep an erasable value that was committed but never uploaded.",
-            remedy: STORE_FIRST,
-        },
-    },
-    Exception {
         name: "lost-input-locks-a-record",
         symptoms: &[Uncheckable, CopyLacks, ValidRefused, Stuck],
         when: &[&[LostInput]],
         reason: Reason::Fault {
             cause: "An honest record has no value and no task if its private rule needs a value \
-                    that was never uploaded, was removed by a vote, or is in an unserved book.",
-            remedy: "Erasable values are stored before they are committed, a vote spares the \
-                     records that other companies hold, and members always serve their books.",
+                    that was removed by a vote, or is in an unserved book.",
+            remedy: "A vote spares the records that other companies hold, and members always serve \
+                     their books.",
         },
     },
     Exception {

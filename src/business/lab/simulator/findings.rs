@@ -131,12 +131,8 @@ pub(crate) enum Fact {
     JustKilled,
     /// The value is uploaded separately, so that it can be erased.
     Erasable,
-    /// A reader has found the value missing.
-    WasMissing,
     /// A vote has removed the data of a company that may have stored the value.
     MayBeRemoved,
-    /// The write is an import's update of a version whose value was never uploaded.
-    UpdatesLostValue,
     /// The writer's company had yet to accept a new identity key.
     UnacceptedIdentity,
     /// The record is secret, and the writer may have checked its fields against an older rulebook.
@@ -157,7 +153,7 @@ pub(crate) enum Fact {
     Burst,
     /// The record's history is limited.
     HistoryLimited,
-    /// A private rule needs a value that was never uploaded, or is removed or in an unserved book.
+    /// A private rule needs a value that is removed, or in an unserved book.
     LostInput,
     Erased,
 

@@ -271,7 +271,7 @@ impl Judge {
         let found = match &content {
             Content::Value(found) if values.any(|value| is_same(value, found)) => Found::Same,
             Content::Forgotten => Found::Forgotten,
-            Content::Unreadable(Unreadable::Undelivered)
+            Content::Unreadable(Unreadable::Unavailable)
                 if now.client == self.client.public()
                     && self.entries.placement(&entry.key).await?.can_lose_value =>
             {

@@ -162,7 +162,7 @@ impl Judge {
         now: &Version,
     ) -> Result<(Found, Content), Error> {
         let (found, content) = self.find(row, stored_key, now).await?;
-        if !matches!(content, Content::Unreadable(Unreadable::Undelivered)) {
+        if !matches!(content, Content::Unreadable(Unreadable::Unavailable)) {
             return Ok((found, content));
         }
 

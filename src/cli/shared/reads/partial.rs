@@ -7,7 +7,7 @@ use crate::shell::failure::{ErrorName, Failure};
 /// The option with which a user accepts an answer that lacks something.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct Partial {
-    /// Succeed even if a value is closed, erased, private, undelivered or in breach.
+    /// Succeed even if a value is closed, erased, private, unavailable or in breach.
     #[arg(long = "partial")]
     pub is_accepted: bool,
 }

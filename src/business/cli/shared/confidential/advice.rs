@@ -38,7 +38,7 @@ fn error_name<E>(error: &ConfidentialError<E>) -> ErrorName {
         ConfidentialError::UnsignedReadingKey { .. } => ErrorName::UnsignedReadingKey,
         ConfidentialError::OtherKey { .. } => ErrorName::KeyMismatch,
         ConfidentialError::Forgotten { .. } => ErrorName::Forgotten,
-        ConfidentialError::Undelivered { .. } => ErrorName::ValueUndelivered,
+        ConfidentialError::Unavailable { .. } => ErrorName::ValueUnavailable,
         ConfidentialError::RevokedReader { .. } => ErrorName::ReaderRevoked,
         ConfidentialError::Changed { .. } => ErrorName::ReadersChanged,
         ConfidentialError::NotDeclared { .. } => ErrorName::ReaderNotDeclared,
@@ -199,11 +199,9 @@ where
                 " still shows who wrote the key and when"
             ]
         }
-        ConfidentialError::Undelivered { .. } => {
-            "if you have reused an --id with another value, that id belongs to a different write. \
-             Otherwise try again, or list more members with --api. If the write was interrupted, \
-             its author must repeat it unchanged, with its id and key on the same machine, or else \
-             put only this value again"
+        ConfidentialError::Unavailable { .. } => {
+            "list more members with --api. If none of them has the value, its author must write \
+             it again"
                 .into()
         }
         ConfidentialError::RevokedReader { .. } => next![

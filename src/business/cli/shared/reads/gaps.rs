@@ -16,7 +16,7 @@ pub(crate) enum Gap {
     Erased,
     Private,
     Withheld,
-    Undelivered,
+    Unavailable,
     NotRetained,
     Breach,
     Truncated,
@@ -34,7 +34,7 @@ impl Gap {
             Content::Forgotten => Some(Self::Erased),
             Content::Closed => Some(Self::Closed),
             Content::Withheld => Some(Self::Withheld),
-            Content::Unreadable(Unreadable::Undelivered) => Some(Self::Undelivered),
+            Content::Unreadable(Unreadable::Unavailable) => Some(Self::Unavailable),
             Content::Unreadable(Unreadable::NotRetained) => Some(Self::NotRetained),
             Content::Unreadable(Unreadable::Breach) => Some(Self::Breach),
             Content::Unreadable(_) | _ => Some(Self::Private),
@@ -46,7 +46,7 @@ impl Gap {
             Hidden::NotParty | Hidden::NoKey => Self::Private,
             Hidden::Forgotten => Self::Erased,
             Hidden::Withheld => Self::Withheld,
-            Hidden::Unavailable => Self::Undelivered,
+            Hidden::Unavailable => Self::Unavailable,
             Hidden::Unreadable | _ => Self::Breach,
         }
     }
@@ -57,7 +57,7 @@ impl Gap {
             Self::Erased => "erased",
             Self::Private => "private",
             Self::Withheld => "erasable and not fetched",
-            Self::Undelivered => "not available",
+            Self::Unavailable => "not available",
             Self::NotRetained => "no longer retained",
             Self::Breach => "in breach or not checked",
             Self::Truncated => "too long for a cell",
@@ -70,7 +70,7 @@ impl Gap {
             Self::Private => "Name a reader with --as MEMBER or --key NAME. ",
             Self::Withheld => "Fetch erasable values with --reveal. ",
             Self::Truncated => "Get long values with -o json. ",
-            Self::Erased | Self::Undelivered | Self::NotRetained | Self::Breach => "",
+            Self::Erased | Self::Unavailable | Self::NotRetained | Self::Breach => "",
         }
     }
 }

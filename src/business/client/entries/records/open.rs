@@ -588,7 +588,7 @@ pub(super) fn state_of(content: &Content, is_party: bool) -> Result<Object, Hidd
         Content::Absent | Content::Closed => Hidden::Unavailable,
         Content::Unreadable(Unreadable::NoReader) => Hidden::NotParty,
         Content::Unreadable(Unreadable::Breach) => Hidden::Unreadable,
-        Content::Unreadable(Unreadable::Undelivered | Unreadable::NotRetained) => {
+        Content::Unreadable(Unreadable::Unavailable | Unreadable::NotRetained) => {
             Hidden::Unavailable
         }
         Content::Unreadable(Unreadable::Encrypted(error)) => {

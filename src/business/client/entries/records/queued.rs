@@ -1,7 +1,7 @@
-//! A write that has waited in a queue, and that is signed, sent and uploaded at different times.
+//! A write that has waited in a queue, and that is prepared again for each attempt.
 //!
-//! The queue keeps only the plain operation and a seed. Any process can compute the forgettable
-//! values again from those and from the bytes that have executed.
+//! The queue keeps only the plain operation and a seed, from which any process computes the same
+//! forgettable values.
 //!
 //! Invariants:
 //! - A write states no erasure that is younger than its request. Enforced by `with_known_erasures`.
@@ -9,18 +9,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_committee::Height;
 use consortium_records::unstable::stated_erasures;
-use consortium_records::{Agreement, Condition, Query, Transaction, Undeclared, record_of_part};
+use consortium_records::{Agreement, Condition, Query, Transaction, Undeclared};
 use consortium_rulebook::{Mismatch, Rulebook};
 use futures_util::FutureExt;
 
 use super::object::Object;
 use super::request::is_marked;
 use super::split::is_declared_in;
-use crate::confidential::{
-    ConfidentialError, Keyring, is_private_write, join, private_keys, split,
-};
+use crate::confidential::{ConfidentialError, Keyring, PreparedWrite, is_private_write, split};
 use crate::entries::acceptance::Acceptance;
 use crate::entries::{Entries, Error};
 
@@ -45,7 +42,7 @@ pub enum QueuedError {
 pub struct QueuedWrite<'a> {
     /// Reads the records and the rulebook.
     pub entries: &'a Entries,
-    /// Encrypts and uploads the values.
+    /// Encrypts the values.
     pub keyring: &'a Keyring,
     /// The operation, with whole records and plain values.
     pub operation: Bytes,
@@ -96,24 +93,24 @@ impl QueuedWrite<'_> {
     ///
     /// # Errors
     /// Returns why nothing may be signed now.
-    pub async fn prepare(&self) -> Result<Bytes, QueuedError> {
+    pub async fn prepare(&self) -> Result<PreparedWrite, QueuedError> {
         match Box::pin(self.encode()).await {
             Ok(prepared) => Ok(prepared),
             Err(error) => Err(self.classify(error).boxed().await),
         }
     }
 
-    async fn encode(&self) -> Result<Bytes, QueuedError> {
+    async fn encode(&self) -> Result<PreparedWrite, QueuedError> {
         let Self { entries, seed, .. } = self;
         let mut plain = self.with_known_erasures().boxed().await?;
         if !is_private_write(&self.operation) {
-            plain = Box::pin(entries.split_for_outbox(plain, seed, None)).await?;
+            plain = Box::pin(entries.split_for_outbox(plain, seed)).await?;
         }
         let prepared = self.keyring.prepare(plain.clone(), seed).await;
         let prepared = prepared.map_err(Error::Confidential)?;
 
         // The members cannot check what is encrypted or salted.
-        if prepared != plain {
+        if prepared.operation != plain {
             let checked = Box::pin(entries.check_secret_values(&self.operation)).await;
             checked.map_err(QueuedError::Mistyped)?;
         }
@@ -164,30 +161,6 @@ impl QueuedWrite<'_> {
         };
         undeclared_in(&book, &self.operation).map_or(error, QueuedError::Undeclared)
     }
-
-    /// Uploads the forgettable values, after the prepared bytes have `executed` at `height`.
-    ///
-    /// # Errors
-    /// Fails if the members do not take them, or if `executed` was made with another seed or key.
-    pub async fn upload(&self, executed: &[u8], height: Height) -> Result<(), Error> {
-        let Self { entries, seed, .. } = self;
-        let mut plain = self.operation.clone();
-        if self.rewrites_erased_before_us.is_some() {
-            let rewriting = entries.rewriting_erased();
-            plain = rewriting.with_erasure_counts(plain).boxed().await?;
-            plain = with_counts_of(executed, plain)?;
-        }
-
-        let keys = private_keys(executed);
-        if keys.iter().any(|key| record_of_part(key).is_some()) {
-            entries.include(height);
-            entries.expire_spaces();
-            plain = Box::pin(entries.split_for_outbox(plain, seed, Some(executed))).await?;
-        }
-
-        let uploaded = self.keyring.upload_prepared(plain, seed, executed, height);
-        uploaded.await.map_err(Error::Confidential)
-    }
 }
 
 /// Like [`Entries::check_acceptance`], for an acceptance that has been queued.
@@ -210,21 +183,6 @@ pub async fn check_queued_acceptance(
 
 fn transaction_of(operation: &[u8]) -> Transaction {
     split(operation).map(|(_, all)| all).unwrap_or_default()
-}
-
-/// Replaces the counts in `operation` with those in `executed`, because they may have risen since.
-fn with_counts_of(executed: &[u8], operation: Bytes) -> Result<Bytes, Error> {
-    let Some((form, mut all)) = split(&operation) else {
-        return Ok(operation);
-    };
-
-    let stated = stated_erasures(&transaction_of(executed));
-    for (key, condition) in &mut all.conditions {
-        if let Some(count) = stated.get(key) {
-            *condition = Condition::Version(*count);
-        }
-    }
-    join::<Error>(form, all).map_err(Error::of_confidential)
 }
 
 /// Finds a key or a field that `book` lacks. Unlike the guard, it knows the private ones too.

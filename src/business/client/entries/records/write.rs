@@ -336,13 +336,11 @@ impl Entries {
     }
 
     /// Returns `operation` with public records, parts and conditions on the records' versions, for
-    /// [`Keyring::prepare`](crate::confidential::Keyring::prepare). The same `seed` gives the same
-    /// result again if the prepared operation has been `executed` since.
+    /// [`Keyring::prepare`](crate::confidential::Keyring::prepare).
     pub(super) async fn split_for_outbox(
         &self,
         operation: Bytes,
         seed: &[u8],
-        executed: Option<&[u8]>,
     ) -> Result<Bytes, Error> {
         let client = &self.writer()?.client;
         let inspected = client.inspect_fully(&operation).await?;
@@ -351,9 +349,7 @@ impl Entries {
         }
 
         let seed = sha256(&[b"parts", seed]);
-        let signer = client.public();
-        let earlier = executed.map(|operation| Earlier { operation, signer });
-        let plan = self.tried_plan(&operation, &inspected.with_private_fields, seed, earlier);
+        let plan = self.tried_plan(&operation, &inspected.with_private_fields, seed, None);
         Box::pin(plan).await?.encode()
     }
 }

@@ -112,7 +112,6 @@ impl Model {
             let is_due = value.presence == Presence::Stored && value.entitled.contains(&company);
             if is_due && !seen.contains(&marker) {
                 value.presence = Presence::Doubtful;
-                value.origin.facts.insert(Fact::WasMissing);
                 self.report_value(
                     Symptom::ValueLost,
                     marker,
@@ -124,9 +123,7 @@ impl Model {
 
     /// Reports that a reader gets no value, because it cannot check a private rule.
     pub(crate) fn report_unchecked(&mut self, key: &str, detail: &str) {
-        let mut values = self.values.iter().filter(|value| value.key == key);
-        let was_missing = values.any(|value| value.origin.facts.contains(&Fact::WasMissing));
-        if was_missing || self.has_happened(key, Fact::DataRemoved) {
+        if self.has_happened(key, Fact::DataRemoved) {
             self.note_at(key, Fact::LostInput);
         }
         self.report(Symptom::Uncheckable, key, &Origin::default(), detail);

@@ -184,15 +184,6 @@ impl Model {
             origin.facts.insert(Fact::JustRevised);
         }
 
-        let old = self.content(&write.key).cloned().unwrap_or_default();
-        for marker in old.fields.values() {
-            let value = &self.values[marker.0];
-            if value.presence == Presence::Doubtful
-                && value.origin.facts.contains(&Fact::WasMissing)
-            {
-                origin.facts.insert(Fact::WasMissing);
-            }
-        }
         self.report(Symptom::ValidRefused, &write.key, &origin, detail);
     }
 }

@@ -125,11 +125,7 @@ impl Model {
     }
 
     fn next_content(&mut self, write: &Write) -> Content {
-        let mut old = self.content(&write.key).cloned().unwrap_or_default();
-        if write.origin.facts.contains(&Fact::UpdatesLostValue) {
-            let previous = self.records[&write.key].versions.values().nth_back(1);
-            old = previous.cloned().flatten().unwrap_or_default();
-        }
+        let old = self.content(&write.key).cloned().unwrap_or_default();
 
         let mut new = Content::of(&write.fields);
         new.parties.seller = new.parties.seller.or(old.parties.seller);

@@ -61,15 +61,10 @@ fn the_plans_of_fixed_faults_pass_without_an_exception() {
 #[test]
 #[ignore = "long: each of these plans founds a ledger to repeat one rare order of steps"]
 fn the_plans_that_meet_a_limit_need_no_other_exception() {
-    for (dir, exception) in [
-        ("plans/uploads", "interrupted-upload"),
-        ("plans/rejections", "named-in-a-proposal"),
-    ] {
-        for (_, arguments) in saved(dir) {
-            let allowed = format!("needs the exception {exception}");
-            let output = business(&arguments, 0).replace(&allowed, "");
-            assert!(!output.contains("needs the exception"), "{output}");
-        }
+    for (_, arguments) in saved("plans/rejections") {
+        let allowed = "needs the exception named-in-a-proposal";
+        let output = business(&arguments, 0).replace(allowed, "");
+        assert!(!output.contains("needs the exception"), "{output}");
     }
 }
 

@@ -101,7 +101,7 @@ impl World {
         let symptom = match (self.model.bills.count_of(gross), outcome) {
             (2.., _) => Symptom::ExecutedTwice,
             (0, Outcome::Done) => Symptom::AcknowledgedInVain,
-            (1, Outcome::Refused(_) | Outcome::Undelivered(_)) => Symptom::EffectDenied,
+            (1, Outcome::Refused(_)) => Symptom::EffectDenied,
             _ => return,
         };
         self.report_bills(symptom, &format!("the bill of {gross} cents: {outcome:?}"));
@@ -246,7 +246,7 @@ impl World {
         for outcome in [&first.outcome, &second] {
             let symptom = match (is_paid, outcome) {
                 (false, Outcome::Done) => Symptom::AcknowledgedInVain,
-                (true, Outcome::Refused(_) | Outcome::Undelivered(_)) => Symptom::EffectDenied,
+                (true, Outcome::Refused(_)) => Symptom::EffectDenied,
                 _ => continue,
             };
             self.report_bills(symptom, &format!("the payment of {key}: {outcome:?}"));

@@ -46,12 +46,6 @@ impl World {
             }
         }
 
-        // A job rightly stops if a killed writer has never uploaded a value.
-        for &company in Company::ALL {
-            if self.has_warning(company, Program::Archive).await? {
-                return Ok(Outcome::Refused(format!("the job of {company} warns")));
-            }
-        }
         let detail = "all writers have consented, but the jobs do not finish the closing";
         self.model
             .report(Symptom::SilentStall, prefix, &Origin::default(), detail);

@@ -286,10 +286,7 @@ impl Ledger {
         let old_dirs = Vec::from_iter(Company::ALL.iter().map(|company| self.member_dir(*company)));
         self.generation += 1;
 
-        // A writer may have died before it uploaded a value.
-        let mut restore = format!(
-            "restore --allow-missing-values --archive {source} --genesis {old_genesis} --founder"
-        );
+        let mut restore = format!("restore --archive {source} --genesis {old_genesis} --founder");
         for (index, &company) in Company::ALL.iter().enumerate() {
             let dir = self.member_dir(company);
             fs::create_dir_all(&dir)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use consortium_client::application::records::{Condition, FieldSet, Transaction};
 use consortium_client::confidential::ConfidentialError;
-use consortium_client::entries::{Change, Content, Entries, Entry, Error, Unreadable, Written};
+use consortium_client::entries::{Change, Entries, Entry, Error, Written};
 use consortium_client::feed::Position;
 use consortium_client::{ClientError, Keystore};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -103,20 +103,8 @@ pub(super) fn outcome_of(written: Result<Written, Error>) -> Outcome {
     match written {
         Ok(_) => Outcome::Done,
         Err(error) if is_uncertain(&error) => Outcome::Uncertain(error.to_string()),
-        Err(error) if is_undelivered(&error) => Outcome::Undelivered(error.to_string()),
         Err(error) => Outcome::Refused(error.to_string()),
     }
-}
-
-/// Returns whether the command line would call `error` `value_undelivered`.
-fn is_undelivered(error: &Error) -> bool {
-    if let Error::NoValue { content, .. } = error {
-        return *content == Content::Unreadable(Unreadable::Undelivered);
-    }
-    matches!(
-        error,
-        Error::Confidential(ConfidentialError::Undelivered { .. })
-    )
 }
 
 fn is_uncertain(error: &Error) -> bool {

@@ -74,8 +74,6 @@ pub(crate) enum Outcome {
     Refused(String),
     /// The program was killed, or has said that it does not know.
     Uncertain(String),
-    /// An erasable value is missing. This does not deny that an earlier attempt has executed.
-    Undelivered(String),
     /// The step's object does not exist.
     Skipped,
 }
@@ -283,7 +281,7 @@ impl World {
         if self.settings.is_verbose {
             eprintln!("    {outcome:?}");
         }
-        let is_refused = matches!(outcome, Outcome::Refused(_) | Outcome::Undelivered(_));
+        let is_refused = matches!(outcome, Outcome::Refused(_));
         if (step.has(Flag::MustSucceed) && outcome != Outcome::Done)
             || (step.has(Flag::MustFail) && !is_refused)
         {
@@ -327,7 +325,6 @@ impl From<&Output> for Outcome {
             {
                 Self::Uncertain(output.error())
             }
-            _ if output.has_error("value_undelivered") => Self::Undelivered(output.error()),
             _ => Self::Refused(output.error()),
         }
     }

@@ -26,7 +26,7 @@ impl World {
         let items = object_of(&entry).and_then(|mut record| record.remove("items"));
         let symptom = match (&items, &outcome) {
             (Some(items), _) if *items != quotes::items(number) => Some(Symptom::WrongImport),
-            (Some(_), Outcome::Refused(_) | Outcome::Undelivered(_)) => Some(Symptom::EffectDenied),
+            (Some(_), Outcome::Refused(_)) => Some(Symptom::EffectDenied),
             (None, Outcome::Done) => Some(Symptom::AcknowledgedInVain),
             _ => None,
         };

@@ -3,7 +3,6 @@
 use std::fs;
 use std::time::Duration;
 
-use consortium_client::entries::{Content, Unreadable};
 use serde_json::{Value, json};
 
 use super::observer::{object_of, view_of};
@@ -391,9 +390,6 @@ impl World {
             };
             if executions > 0 {
                 let mut write = write.clone();
-                if existed && self.has_updated_lost_value(&write).await? {
-                    write.origin.facts.insert(Fact::UpdatesLostValue);
-                }
                 if write.origin.facts.contains(&Fact::MayBeUnchecked) {
                     write.fields = write.typed_fields();
                 }
@@ -402,21 +398,6 @@ impl World {
             }
         }
         Ok(executions)
-    }
-
-    /// Returns whether `write`, which has just executed, is an import's update of a version without
-    /// a value. The manual says that it then builds on the version before that.
-    async fn has_updated_lost_value(&self, write: &Write) -> Result<bool> {
-        if write.via != Via::Import || write.operation != Operation::Set {
-            return Ok(false);
-        }
-
-        let reader = &self.observer.readers[&write.company];
-        let mut history = reader.history(&write.key).await?;
-        history.next().await?;
-        let updated = history.next().await?;
-        Ok(updated
-            .is_some_and(|entry| entry.content == Content::Unreadable(Unreadable::Undelivered)))
     }
 
     pub(super) fn check_once(&mut self, write: &Write, outcome: &Outcome, executions: u64) {
@@ -434,9 +415,7 @@ impl World {
                 return;
             }
             (Outcome::Done, 0) => Symptom::AcknowledgedInVain,
-            // Only a retry can be unable to upload its value.
-            (Outcome::Undelivered(_), 1) if write.origin.facts.contains(&Fact::Repeated) => return,
-            (Outcome::Refused(_) | Outcome::Undelivered(_), 1) => Symptom::EffectDenied,
+            (Outcome::Refused(_), 1) => Symptom::EffectDenied,
             _ => return,
         };
         let detail = format!(

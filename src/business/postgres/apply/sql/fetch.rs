@@ -1,7 +1,7 @@
 //! Fetches the forgettable values in `consortium.wanted`, and erases those that the members no
 //! longer have.
 //!
-//! A writer uploads a value after its transaction, or never, so the copy must not wait for it. The
+//! A value is not part of its event, and the copy must not wait for a download that may fail. The
 //! row is written first, with a reference, and this task fills in the value. The same holds for the
 //! erasable fields of a record, as `private` describes.
 //!
@@ -38,8 +38,6 @@ const DOWNLOADS_MAX: usize = 16;
 const IDLE: Duration = Duration::from_secs(5);
 /// After this many attempts, which take three seconds, an unknown value is not just late.
 const ATTEMPTS_UNTIL_GONE: i32 = 6;
-/// After this many attempts, which take two hours, an erasable field waits for the next reload.
-const ATTEMPTS_FOR_FIELDS: i32 = 17;
 const GONE: &str = "the members no longer have the forgettable value";
 
 pub(super) async fn run(plan: &Plan<'_>, signals: &Signals, client: &Client) -> Result<!, Halt> {
@@ -168,7 +166,7 @@ async fn fetch_fields(
     match record.open(&plan.ledger.revealing, &key, None).await {
         Ok(Ok(whole)) => {
             store_fields(table, stored_key, reference, record, &whole).await?;
-            Ok(!record.awaits_upload(&whole) || attempts >= ATTEMPTS_FOR_FIELDS)
+            Ok(true)
         }
         // If the members no longer serve the parts, we could not notice that one has been erased.
         Ok(Err(_)) if attempts >= ATTEMPTS_UNTIL_GONE => {

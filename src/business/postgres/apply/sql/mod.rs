@@ -61,7 +61,7 @@ use crate::halt::plain;
 /// The tasks that share the session of `upkeep`, and therefore its errors.
 pub(super) const UPKEEP_TASKS: [Task; 5] = [
     Task::Check,
-    Task::Upload,
+    Task::CheckErasures,
     Task::Settle,
     Task::Fetch,
     Task::Clean,
@@ -113,7 +113,7 @@ impl SqlOptions {
 pub(super) struct Signals {
     /// Wakes the sender if it waits for requests to be settled.
     sender: Notify,
-    uploader: Notify,
+    erasures: Notify,
     fetcher: Notify,
 }
 
@@ -238,8 +238,8 @@ impl<'a> Sql<'a> {
     /// Wakes the tasks for which the commit may have made work.
     pub(super) fn on_commit(&mut self) {
         self.signals.sender.notify_one();
-        if self.outbox.as_mut().is_some_and(Outbox::take_uploads) {
-            self.signals.uploader.notify_one();
+        if self.outbox.as_mut().is_some_and(Outbox::take_erasures) {
+            self.signals.erasures.notify_one();
         }
         if self.plan.sql.has_forgettable && !self.changed.is_empty() {
             self.signals.fetcher.notify_one();
@@ -255,7 +255,7 @@ pub(super) fn expect_tasks(plan: &Plan<'_>, sql: Option<&Sql<'_>>) {
         (Task::Clean, has_schema),
         (Task::Fetch, has_schema && plan.sql.has_forgettable),
         (Task::Send, plan.sql.has_outbox),
-        (Task::Upload, plan.sql.has_outbox),
+        (Task::CheckErasures, plan.sql.has_outbox),
         (Task::Settle, sql.is_some_and(|sql| sql.outbox.is_some())),
     ] {
         let reading = if is_expected {

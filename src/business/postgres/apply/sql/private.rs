@@ -169,12 +169,6 @@ impl Reference {
         }))
     }
 
-    /// Returns whether `whole` lacks an erasable field whose upload may still be under way.
-    pub(super) fn awaits_upload(&self, whole: &Whole) -> bool {
-        let mut hidden = whole.hidden.iter();
-        hidden.any(|field| field.reason == Hidden::Unavailable && self.fields.contains(&field.name))
-    }
-
     /// Returns whether `whole` lacks a lasting field that a row may have got earlier.
     pub(super) fn lacks_lasting_field(&self, whole: &Whole) -> bool {
         let mut lasting = whole

@@ -1,4 +1,4 @@
-//! The session beside the writer that fetches and uploads forgettable values, deletes old rows, and
+//! The session beside the writer that fetches forgettable values, checks erasures, deletes old rows, and
 //! tells the member what needs the operator.
 
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> ! {
             result = watch(plan, &client, has_outbox) => result,
             result = clean(plan, &client, has_outbox) => result,
             result = fetch::run(plan, signals, &client), if plan.sql.has_forgettable => result,
-            result = outbox::upload(plan, signals, &client), if plan.sql.has_outbox => result,
+            result = outbox::check_erasures(plan, signals, &client), if plan.sql.has_outbox => result,
         }
     };
     let on_error = |why: String| {
@@ -67,7 +67,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> ! {
 }
 
 /// Reports the tables that are not copied, the rights that cannot be revoked, and the requests that
-/// are stuck, waiting, unknown or undelivered.
+/// are stuck, waiting or unknown.
 async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, Halt> {
     let first = |state| {
         format!(
@@ -81,7 +81,6 @@ async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, 
     let ask = format!(
         "SELECT extract(epoch FROM now() - {pending})::float8, {unknown} IS NOT NULL
                 OR EXISTS (SELECT FROM consortium.requests WHERE code = 'lost' AND id IS NOT NULL),
-            EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered'),
             (SELECT format('the request %L in ledger.outbox waits, because %s', id, message)
                 FROM consortium.requests WHERE code = 'waiting' ORDER BY number LIMIT 1)"
     );
@@ -138,14 +137,7 @@ async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, 
                         .into(),
                 );
             }
-            if found.get(2) {
-                problems.push(
-                    "ledger.outbox has requests with the code undelivered, whose forgettable \
-                     values must be written again if they are missing"
-                        .into(),
-                );
-            }
-            if let Some(waiting) = found.get(3) {
+            if let Some(waiting) = found.get(2) {
                 problems.push(plain(waiting));
             }
         }

@@ -304,7 +304,7 @@ BEGIN
         UPDATE consortium.requests r SET state = state, code = 'resolved', settled_at = now(),
                 message = format('%s has decided the outcome', session_user),
                 value = NULL, arguments = NULL, seed = NULL, key = consortium.kept_key(r.key)
-            WHERE r.id = id AND (r.state = 'unknown' OR r.code = 'undelivered' AND r.state = state);
+            WHERE r.id = id AND r.state = 'unknown';
     ELSE
         RAISE 'the state must be executed, rejected or pending'
             USING ERRCODE = 'invalid_parameter_value';

@@ -21,11 +21,11 @@
 //! includes later requests, because they may repeat one that a failover has lost. A restored
 //! database may not know of a change, so nothing is signed until it has caught up with the ledger.
 
+mod erasures;
 mod holds;
 mod request;
 mod sender;
 mod terms;
-mod uploader;
 mod window;
 
 use std::collections::BTreeMap;
@@ -43,9 +43,9 @@ use consortium_records::{Code, Operation, Records, Update};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use self::request::{created_key, empty_operation, erased_record, needs_upload, transaction_of};
+pub(super) use self::erasures::check_erasures;
+use self::request::{created_key, empty_operation, erased_record, transaction_of};
 pub(super) use self::sender::send;
-pub(super) use self::uploader::upload;
 use self::window::Window;
 use super::state::Saved;
 use crate::Halt;
@@ -100,9 +100,9 @@ struct Outcome {
     code: Option<String>,
     message: Option<String>,
     height: u64,
-    /// The operation, if the uploader must still deliver its values or check its erasure.
+    /// The operation, if it is an erasure that must still be checked.
     executed: Option<Vec<u8>>,
-    /// The key of the new record, unless the uploader still needs the request as it was made.
+    /// The key of the new record.
     created_key: Option<String>,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct Outbox {
     /// The requests that another key of our member has signed.
     doubtful: Vec<i64>,
     has_gap: bool,
-    has_uploads: bool,
+    has_erasures: bool,
 }
 
 impl Outbox {
@@ -218,7 +218,7 @@ impl Outbox {
             outcomes: BTreeMap::new(),
             doubtful: Vec::new(),
             has_gap: false,
-            has_uploads: false,
+            has_erasures: false,
         })
     }
 
@@ -253,9 +253,9 @@ impl Outbox {
         self.outcomes.len() + self.doubtful.len() >= OUTCOMES_MAX
     }
 
-    /// Returns whether a request has begun to wait for its upload since the last call.
-    pub(super) fn take_uploads(&mut self) -> bool {
-        mem::take(&mut self.has_uploads)
+    /// Returns whether an erasure has begun to wait for its check since the last call.
+    pub(super) fn take_erasures(&mut self) -> bool {
+        mem::take(&mut self.has_erasures)
     }
 
     /// Continues with the first event after the state of `now`.
@@ -292,7 +292,7 @@ impl Outbox {
 
         if signer == self.key || is_former {
             let outcome = Outcome::of(event);
-            self.has_uploads |= outcome.executed.is_some();
+            self.has_erasures |= outcome.executed.is_some();
             self.outcomes.insert(sequence, outcome);
         } else if member.is_some() && member == self.member.as_deref() {
             // The outbox may have had this key after this copy of the database was made. A name has
@@ -347,7 +347,7 @@ impl Outcome {
         let operation = operation.unwrap_or_default();
         let code = event.result.code;
         let is_agreement = Operation::has_agreement_tag(&operation);
-        // An acceptance repeats what the proposer has encrypted and uploaded.
+        // An acceptance repeats what the proposer has encrypted.
         let is_acceptance = is_agreement
             && matches!(
                 Operation::from_bytes(&operation),
@@ -380,13 +380,8 @@ impl Outcome {
             outcome.code = Some("erasing".into());
             outcome.executed = Some(operation);
         } else if code == 0 {
-            if !is_acceptance && needs_upload(&operation) {
-                outcome.state = "pending";
-                outcome.executed = Some(operation);
-            } else {
-                outcome.state = "executed";
-                outcome.created_key = created_key(&operation);
-            }
+            outcome.state = "executed";
+            outcome.created_key = created_key(&operation);
             outcome.message = (is_agreement && !text.is_empty()).then_some(text);
         } else if may_repeat && outcome.attempt < ATTEMPT_MASK {
             outcome.state = "pending";

@@ -6,7 +6,7 @@ use consortium_application::kv;
 use consortium_client::ClientError;
 use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, Keyring, is_private};
-use consortium_client::entries::{self, Entries, StoredForm};
+use consortium_client::entries::{self, Entries};
 use consortium_client::unstable::{QueuedError, QueuedWrite, check_queued_acceptance};
 use consortium_crypto::Digest;
 use consortium_records::{
@@ -252,7 +252,7 @@ impl Request {
         cas.to_bytes().map_err(invalid)
     }
 
-    /// Returns the write that the client prepares and uploads for this request's `operation`.
+    /// Returns the write that the client prepares for this request's `operation`.
     pub(super) fn queued<'a>(
         &'a self,
         operation: Bytes,
@@ -401,15 +401,6 @@ impl Arguments {
 pub(super) fn empty_operation() -> Bytes {
     let bytes = Operation::Transact(Transaction::default()).to_bytes();
     bytes.expect("an empty transaction must encode").into()
-}
-
-/// Returns whether the prepared `operation` writes a forgettable value.
-pub(super) fn needs_upload(operation: &[u8]) -> bool {
-    let changes = transaction_of(operation).changes;
-    changes.iter().any(|(key, value)| {
-        let form = value.as_ref().map(|value| StoredForm::of(key, value));
-        form == Some(StoredForm::Digest)
-    })
 }
 
 /// Returns the public key that `operation` creates, if it writes no other record.

@@ -41,12 +41,11 @@ CREATE TABLE consortium.requests (
     -- The height up to which the ledger may remember the sequence number.
     expiry bigint,
     settled_at timestamptz,
-    -- The operation that has executed, until its values are uploaded or its erasure is checked.
+    -- The operation that has executed, until its erasure is checked.
     executed bytea
 );
 CREATE INDEX ON consortium.requests (state, number) WHERE settled_at IS NULL AND id IS NOT NULL;
 CREATE INDEX ON consortium.requests (number) WHERE executed IS NOT NULL;
-CREATE INDEX ON consortium.requests (number) WHERE code = 'undelivered';
 
 -- Returns the key that a settled request keeps. A confidential key may be a hidden name, which
 -- `forget` could not reach here.

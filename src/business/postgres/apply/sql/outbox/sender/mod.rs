@@ -23,7 +23,7 @@ use consortium_api::ProblemCode;
 use consortium_client::ClientError;
 use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
-use consortium_client::confidential::{Keyring, private_keys};
+use consortium_client::confidential::{Keyring, PreparedWrite, private_keys};
 use consortium_client::entries::Entries;
 use consortium_health::{Reading, Task};
 use consortium_records::Code;
@@ -91,6 +91,8 @@ struct Sender<'a> {
 #[derive(Default)]
 struct Group {
     transactions: Vec<Transaction>,
+    /// The same operations, with the forgettable values that must be uploaded first.
+    writes: Vec<PreparedWrite>,
     bytes: usize,
     /// All keys of the requests that may have to be encrypted again.
     confidential_keys: BTreeSet<Bytes>,
@@ -279,8 +281,8 @@ impl<'a> Sender<'a> {
         for request in requests {
             let prepared = self.prepare(request, is_waiting).await?;
             let is_last = matches!(prepared, Prepared::SendLast(_));
-            let operation = match prepared {
-                Prepared::Send(operation) | Prepared::SendLast(operation) => operation,
+            let write = match prepared {
+                Prepared::Send(write) | Prepared::SendLast(write) => write,
                 Prepared::Held => continue,
                 Prepared::AfterEarlier => {
                     let next = self.submit(group).await?;
@@ -288,6 +290,7 @@ impl<'a> Sender<'a> {
                 }
             };
 
+            let operation = write.operation.clone();
             let mut keys = private_keys(&operation);
             let is_confidential = !keys.is_empty();
             if is_confidential || !group.confidential_keys.is_empty() {
@@ -315,6 +318,7 @@ impl<'a> Sender<'a> {
                 expiry: Height(self.expiry),
                 operation,
             });
+            group.writes.push(write);
             is_waiting = true;
             if is_last {
                 break;
@@ -345,10 +349,17 @@ impl<'a> Sender<'a> {
             return Ok(None);
         }
 
+        // Each attempt uploads again, because an upload expires if its transaction does not arrive.
+        let stored = self.keyring.store_prepared(&group.writes).await?;
         let results = tokio::select! {
             results = self.keyring.submit_prepared(&group.transactions) => results,
-            settled = self.until_settled(&names) => return settled.map(|()| Some(Next::Nothing)),
+            settled = self.until_settled(&names), if stored.is_complete() => {
+                return settled.map(|()| Some(Next::Nothing));
+            }
         };
+        if results.iter().any(Result::is_ok) {
+            stored.finish().await?;
+        }
 
         let mut next = None;
         let mut is_refused = false;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consortium_client::committee::Height;
-use consortium_client::confidential::ConfidentialError;
+use consortium_client::confidential::{ConfidentialError, PreparedWrite};
 use consortium_client::entries::{self, Content, Unreadable};
 use consortium_records::unstable::is_total_key;
 use tokio_postgres::types::Type;
@@ -11,16 +11,15 @@ use super::Sender;
 use crate::Halt;
 use crate::apply::sql::outbox::holds;
 use crate::apply::sql::outbox::request::{
-    Request, Status, Unsent, UnsentReason, empty_operation, invalid, needs_upload, refused,
-    transaction_of,
+    Request, Status, Unsent, UnsentReason, empty_operation, refused, transaction_of,
 };
 use crate::apply::sql::{json, problem_of_read};
 
 /// What to do with a request now.
 pub(super) enum Prepared {
-    Send(Bytes),
+    Send(PreparedWrite),
     /// The operation may have to be planned again, so no later request may share its group.
-    SendLast(Bytes),
+    SendLast(PreparedWrite),
     /// The operation depends on earlier requests, which are not settled yet.
     AfterEarlier,
     Held,
@@ -34,7 +33,7 @@ impl Sender<'_> {
         is_waiting: bool,
     ) -> Result<Prepared, Halt> {
         match request.status {
-            Status::Cancelled => return Ok(Prepared::Send(empty_operation())),
+            Status::Cancelled => return Ok(Prepared::Send(empty_operation().into())),
             Status::Unknown => return Ok(self.hold(request)),
             Status::Ready | Status::Waiting => {}
         }
@@ -47,7 +46,7 @@ impl Sender<'_> {
         loop {
             if let Some(UnsentReason { code, message }) = &refusal {
                 self.note(request, Some((code, message))).await?;
-                return Ok(Prepared::Send(empty_operation()));
+                return Ok(Prepared::Send(empty_operation().into()));
             }
 
             match self.try_to_prepare(request, is_waiting).await {
@@ -128,7 +127,7 @@ impl Sender<'_> {
         request: &Request,
         is_waiting: bool,
     ) -> Result<Prepared, Unsent> {
-        // An erasure must not overtake the upload of a value.
+        // These requests read the record, which an earlier one may be about to write.
         let expected = request.expected_json();
         let reads_records = request.sets_confidential_fields();
         if is_waiting
@@ -176,7 +175,7 @@ impl Sender<'_> {
         let prepared = write.prepare().await.map_err(Unsent::from);
         let may_change = match &prepared {
             // The client itself compares a value that the members cannot see.
-            Ok(prepared) => depends.compares_values && *prepared != write.operation,
+            Ok(prepared) => depends.compares_values && prepared.operation != write.operation,
             // A private rule can read another record, which an earlier request may write.
             Err(Unsent::Refused(_)) => depends.compares_values || depends.reads_records,
             Err(Unsent::Blocked(_) | Unsent::Failed(_)) => depends.compares_values,
@@ -186,15 +185,7 @@ impl Sender<'_> {
         }
         let prepared = prepared?;
 
-        // An upload after a crash could not compute the same values again.
-        if reads_records && needs_upload(&prepared) {
-            return Err(invalid(
-                "a request cannot both set confidential fields and write a forgettable value, so \
-                 use ledger.cas or a put with the whole value",
-            ));
-        }
-
-        let conditions = transaction_of(&prepared).conditions;
+        let conditions = transaction_of(&prepared.operation).conditions;
         let may_lose_race = has_guards || conditions.iter().any(|(key, _)| is_total_key(key));
         Ok(match (may_lose_race, is_waiting) {
             (false, _) => Prepared::Send(prepared),
