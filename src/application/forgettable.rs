@@ -39,6 +39,12 @@ pub trait Forgettable: Sync {
     fn stand_ins<'a>(&self, state: &'a dyn Reader, key: &'a [u8])
     -> Option<Box<dyn StandIns + 'a>>;
 
+    /// Returns whether the values of `key` are erasable, even if it has none yet.
+    fn is_erasable(&self, state: &dyn Reader, key: &[u8]) -> bool;
+
+    /// Returns the salted digests that `operation` would write or propose, whatever their keys.
+    fn written(&self, operation: &[u8]) -> Vec<Written>;
+
     /// Returns whether `value` must not be stored for `key`, because it would have to be encrypted.
     fn is_unsealed(&self, state: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8]) -> bool;
 
@@ -106,6 +112,17 @@ pub trait StandIns {
 
 /// The numbers and salted digests of some versions of a key.
 pub type Versions<'a> = Box<dyn Iterator<Item = (u64, Digest)> + 'a>;
+
+/// A salted digest that an operation would write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The stored key.
+    pub key: Bytes,
+    /// The value's salted digest.
+    pub digest: Digest,
+    /// The size of the longest value that the new version would admit.
+    pub value_bytes_max: u64,
+}
 
 /// A value that a pending decision would write.
 #[derive(Clone, Debug)]

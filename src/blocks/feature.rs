@@ -83,6 +83,8 @@ pub enum Feature {
     GovernedSpaces,
     /// An erasure is counted and final on a ledger without a rulebook too.
     FinalErasures,
+    /// Members admit a transaction only when f + 1 of them hold its forgettable values.
+    StoredValues,
     /// The ordered tree hashes each row separately, and proves values without a second tree.
     RowDigests,
     /// A height is decided without ACCEPT if all members have sent the same WRITE.
@@ -128,6 +130,7 @@ impl Feature {
             Self::RequiredSpaces
             | Self::GovernedSpaces
             | Self::FinalErasures
+            | Self::StoredValues
             | Self::RowDigests
             | Self::UnanimousDecisions => 7,
         }

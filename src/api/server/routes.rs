@@ -75,6 +75,7 @@ pub(super) const ROUTES: &[Route] = &[
     // An old state could still have a value that has been erased.
     route("/v1/forgettable", SomeKeys, OnlyNewest, || get(forgettable::get)),
     route("/v1/forgettable", Write, NoState, || put(forgettable::put)),
+    route("/v1/forgettable", Write, NoState, || post(forgettable::post)),
     route("/v1/events", SomeKeys, NoState, || get(events::events)),
     route("/v1/receipts", SomeKeys, Past, || get(proofs::receipts)),
     // Ballots and the evidence of faults can contain operations.

@@ -72,8 +72,8 @@ fn check_forgettable(member: Member<'_>, operation: &[u8]) -> Result<(), Refusal
     let (prefix, _) = Encoding::write(prefix);
     let reason = format!(
         "space {prefix} is forgettable, so its values must not appear in a transaction. Use \
-         consortium submit, or put a stand-in (the value's salted digest) in the transaction and \
-         upload the value with PUT /v1/forgettable"
+         consortium submit, or upload the value with PUT /v1/forgettable and then put its stand-in \
+         (its salted digest) in the transaction"
     );
     Err(Refusal::Invalid { reason })
 }

@@ -87,6 +87,15 @@ impl Pass {
         self.grant.as_ref()?.credential.company
     }
 
+    /// Returns the name under which the caller's uploads are counted. A company's keys share one.
+    pub(in crate::server) fn uploader(&self) -> String {
+        match (self.company(), &self.grant) {
+            (Some(company), _) => format!("company {company}"),
+            (None, Some(grant)) => format!("credential {}", grant.credential.name),
+            (None, None) => "anybody".into(),
+        }
+    }
+
     pub(super) fn grant(&self) -> Option<&Arc<Grant>> {
         self.grant.as_ref()
     }

@@ -293,8 +293,13 @@ fn checkpoint(height: Height) -> CheckpointEntry {
 }
 
 impl ForgettableHost for Fake {
-    fn keep(&self, _: Bytes, _: [u8; 32], _: Bytes) -> Answer<'_, Holding<Digest>> {
-        self.answer(Holding::Held(Digest::ZERO))
+    fn keep(
+        &self,
+        _: String,
+        _: Option<PublicKey>,
+        values: Vec<crate::Upload>,
+    ) -> Answer<'_, Vec<Holding<Digest>>> {
+        self.answer(vec![Holding::Held(Digest::ZERO); values.len()])
     }
 
     fn give(&self, _: Bytes, _: Digest) -> Answer<'_, Holding<ForgettableValue>> {

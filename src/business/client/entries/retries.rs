@@ -18,7 +18,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::{Checked, Entries, Error, StoredForm};
-use crate::confidential::{ConfidentialError, split};
+use crate::confidential::split;
 use crate::{Client, ClientError, Keystore};
 
 /// The most rounds of one write. Each lost round means that another write to the record succeeded.

@@ -110,7 +110,7 @@ pub fn with_size_class(operation: &[u8], value_bytes: usize) -> Option<Vec<u8>> 
 }
 
 /// The inverse of [`Transaction::as_kv`].
-fn of_kv(operation: &[u8]) -> Option<Transaction> {
+pub(crate) fn of_kv(operation: &[u8]) -> Option<Transaction> {
     let copy = Bytes::copy_from_slice;
     let put = |key, value| Transaction::default().put(copy(key), copy(value));
     match kv::Operation::from_bytes(operation).ok()? {

@@ -1,11 +1,11 @@
 //! Registers the forgettable spaces as the erasable values that members and offline tools manage.
 
 use consortium_application::Reader;
-use consortium_application::forgettable::{self, Forgettable, ProposedValue};
+use consortium_application::forgettable::{self, Forgettable, ProposedValue, Written};
 use consortium_crypto::Digest;
 
-use super::wanted::{Prefixes, StandIns, has_released, is_released};
-use super::{catalog, envelopes};
+use super::wanted::{Prefixes, StandIns, forgettable_space, has_released, is_released};
+use super::{catalog, envelopes, written};
 
 /// The forgettable spaces of `records`, as a member sees them.
 struct ForgettableSpaces;
@@ -23,6 +23,14 @@ impl Forgettable for ForgettableSpaces {
         key: &'a [u8],
     ) -> Option<Box<dyn forgettable::StandIns + 'a>> {
         Some(Box::new(StandIns::of(state, key)?))
+    }
+
+    fn is_erasable(&self, state: &dyn Reader, key: &[u8]) -> bool {
+        forgettable_space(state, key).is_some()
+    }
+
+    fn written(&self, operation: &[u8]) -> Vec<Written> {
+        written::written(operation)
     }
 
     fn is_unsealed(&self, state: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8]) -> bool {

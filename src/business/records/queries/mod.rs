@@ -17,3 +17,4 @@ mod slips;
 mod values;
 mod versions;
 pub mod wanted;
+mod written;

@@ -257,6 +257,19 @@ impl Files {
         write_then_rename(&work, &path, &salted.to_bytes(), FileMode::OwnerOnly)
     }
 
+    /// Like [`Files::write`], but moves `file`, which has the encoding of `salted` and is durable.
+    pub fn adopt(&self, number: u64, salted: &Salted, file: &Path) -> io::Result<()> {
+        let place = Place::of(&salted.key);
+        let folder = self.made(&place)?;
+        let path = self.path(&place, Name::Value(number, salted.digest()));
+
+        // The file may be gone, or an operator may have linked a directory to another disk.
+        if fs::rename(file, path).is_err() {
+            return self.write(number, salted);
+        }
+        sync_dir(&folder)
+    }
+
     /// Records that the key's versions below version `floor` are erased, and deletes up to
     /// `ERASED_AT_ONCE` of their files. `names` contains the names of the key's files. Returns
     /// whether no file of those versions is left.
@@ -350,7 +363,7 @@ pub fn release(files: &Files, place: &Place) -> io::Result<bool> {
 }
 
 /// Returns the sorted names in `folder`, or none if it does not exist.
-fn listed(folder: &Path) -> io::Result<Vec<String>> {
+pub(super) fn listed(folder: &Path) -> io::Result<Vec<String>> {
     let entries = unless_absent(fs::read_dir(folder))?.into_iter().flatten();
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -358,12 +371,12 @@ fn listed(folder: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn created(path: &Path) -> io::Result<File> {
+pub(super) fn created(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600).open(path)
 }
 
-fn wipe(path: &Path) -> io::Result<()> {
+pub(super) fn wipe(path: &Path) -> io::Result<()> {
     let Some(mut file) = unless_absent(OpenOptions::new().write(true).open(path))? else {
         return Ok(());
     };
@@ -375,7 +388,7 @@ fn wipe(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-fn unless_absent<T>(done: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn unless_absent<T>(done: io::Result<T>) -> io::Result<Option<T>> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),

@@ -7,6 +7,7 @@
 pub mod files;
 mod journal;
 mod open_values;
+pub mod uploads;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,8 @@ pub fn successor_folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
 }
 
-/// Returns whether the data directory `data` holds the value of a key or of an open agreement.
+/// Returns whether the data directory `data` holds the value of a key, of an open agreement or of
+/// an upload.
 pub fn has_values(data: &Path) -> io::Result<bool> {
     for files in [FOLDER, PROPOSED_FOLDER].map(|folder| Files(data.join(folder))) {
         for place in files.places() {
@@ -38,5 +40,5 @@ pub fn has_values(data: &Path) -> io::Result<bool> {
             }
         }
     }
-    Ok(false)
+    Ok(!uploads::UploadFiles::of(data).numbers()?.is_empty())
 }

@@ -17,14 +17,15 @@ pub(super) const SOUGHT_MAX: usize = 8192;
 /// The maximum number of outstanding requests. The responses total at most 2 MiB, which leaves room
 /// for batches in the send queue for bulk data.
 pub(super) const OPEN_MAX: usize = 16;
-/// The delay before peers are first asked for a value, because the client that wrote the key is
-/// probably about to upload it.
+/// The delay before peers are first asked for a value, because its upload may still be on its way.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// The timeout after which a peer is assumed not to have the value.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How many times all peers are asked for a value. After that, it is set aside until
 /// [`Fetcher::resume`].
 pub(super) const ROUNDS_MAX: u32 = 7;
+/// After this many rounds without success, which take some seconds, a value is not merely late.
+const ROUNDS_UNTIL_OVERDUE: u32 = 3;
 /// The maximum number of values that are set aside. Only a scan of all keys finds further ones.
 pub(super) const SET_ASIDE_MAX: usize = SOUGHT_MAX / 2;
 
@@ -41,6 +42,7 @@ struct Sought {
     round: u32,
     /// The number of peers that have been asked in this round.
     asked: usize,
+    is_overdue: bool,
 }
 
 /// The schedule of the values that are being fetched.
@@ -51,7 +53,8 @@ pub(super) struct Fetcher {
     due: BTreeSet<(Instant, Digest)>,
     /// The outstanding requests, each with its peer and deadline.
     open: BTreeMap<Digest, (PeerId, Instant)>,
-    /// The values that no peer had, for example because their writers never uploaded them.
+    /// The values that no peer had, for example because a writer before format 7 never
+    /// uploaded them.
     set_aside: BTreeMap<Digest, Lacking>,
     /// Whether a missing value has been dropped from the schedule since this flag was last reset.
     pub(super) has_left_out: bool,
@@ -68,6 +71,7 @@ impl Fetcher {
                 lacking,
                 round: 0,
                 asked: 0,
+                is_overdue: self.set_aside.remove(&digest).is_some(),
             };
             self.sought.insert(digest, sought);
             self.due.insert((now + FIRST_PAUSE, digest));
@@ -78,9 +82,16 @@ impl Fetcher {
 
     /// Starts fetching the values that have been set aside again.
     pub(super) fn resume(&mut self, now: Instant) {
-        for lacking in std::mem::take(&mut self.set_aside).into_values() {
+        for lacking in Vec::from_iter(self.set_aside.values().cloned()) {
             self.seek(now, lacking);
         }
+    }
+
+    /// Returns the values that the peers have failed to provide several times.
+    pub(super) fn overdue(&self) -> impl Iterator<Item = &Lacking> {
+        let sought = self.sought.values().filter(|sought| sought.is_overdue);
+        let sought = sought.map(|sought| &sought.lacking);
+        sought.chain(self.set_aside.values())
     }
 
     /// Returns whether no value is known to be missing.
@@ -142,6 +153,7 @@ impl Fetcher {
                 questions.push((peer, sought.lacking.clone()));
             } else if sought.round + 1 < ROUNDS_MAX {
                 sought.round += 1;
+                sought.is_overdue |= sought.round >= ROUNDS_UNTIL_OVERDUE;
                 sought.asked = 0;
                 let pause = FIRST_PAUSE * (1 << sought.round);
                 self.due.insert((now + pause, digest));

@@ -5,10 +5,12 @@
 //! limits of keys and values.
 
 use bytes::Bytes;
+use consortium_application::forgettable::Written;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_committee::Height;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_datadir::forgettable::files::Salted;
+use consortium_util::Reader;
 
 /// The first bytes of a frame about forgettable values. Other messages have their type number in
 /// this position, and no type has this number.
@@ -16,7 +18,7 @@ pub(crate) const MARK: [u8; 4] = [0xff; 4];
 
 /// A message, which is encoded as [`MARK`], its kind (u8) and its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(crate) enum Frame {
     /// Kind 0: a request for the value with this salted digest and key.
     Want(Digest, Bytes),
     /// Kind 1: the requested value, in the same encoding as its file.
@@ -29,11 +31,65 @@ pub(super) enum Frame {
     Give(Salted),
     /// Kind 5: the sender has the offered value with this digest on disk, or does not want it.
     Confirm(Digest),
+    /// Kind 6, from format 7: asks the receiver to vouch for a value. The answer is `Confirm` or
+    /// `Lack`, with the [name](Claim::name) of the claim in place of a digest.
+    Claim(Claim),
+    /// Kind 7, from format 7: a `Claim` together with its value, which the receiver lacks.
+    Deposit(Claim, Salted),
+}
+
+/// A transaction's need for one value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) signer: PublicKey,
+    pub(crate) sequence: u64,
+    /// The result of [`Claim::digest_of`] for its operation.
+    pub(crate) operation: Digest,
+    pub(crate) value: Written,
+}
+
+impl Claim {
+    pub(crate) fn digest_of(operation: &[u8]) -> Digest {
+        sha256(&[operation])
+    }
+
+    /// Returns the digest by which an answer refers to this claim.
+    pub(crate) fn name(&self) -> Digest {
+        sha256(&[&self.head(), &self.value.key])
+    }
+
+    /// Encodes all fields but the key.
+    fn head(&self) -> Vec<u8> {
+        let parts = [
+            &self.signer.0.0[..],
+            &self.sequence.to_le_bytes(),
+            &self.operation.0,
+            &self.value.digest.0,
+            &self.value.value_bytes_max.to_le_bytes(),
+        ];
+        parts.concat()
+    }
+
+    /// Decodes the output of [`Claim::head`] into a claim without a key, and returns what follows.
+    fn read_head(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let mut reader = Reader::new(bytes);
+        let claim = Self {
+            signer: PublicKey(Digest(reader.array().ok()?)),
+            sequence: u64::from_le_bytes(reader.array().ok()?),
+            operation: Digest(reader.array().ok()?),
+            value: Written {
+                key: Bytes::new(),
+                digest: Digest(reader.array().ok()?),
+                value_bytes_max: u64::from_le_bytes(reader.array().ok()?),
+            },
+        };
+        Some((claim, reader.rest()))
+    }
 }
 
 /// A value that a former member wants to delete (see `departure`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Offer {
+pub(crate) struct Offer {
     /// Only a member that has executed this block can tell whether it wants the value.
     pub(super) height: Height,
     pub(super) digest: Digest,
@@ -46,7 +102,7 @@ pub(crate) fn is_handover(payload: &[u8]) -> bool {
 }
 
 impl Frame {
-    pub(super) fn to_bytes(&self) -> Bytes {
+    pub(crate) fn to_bytes(&self) -> Bytes {
         let bytes = match self {
             Self::Want(digest, key) => [&MARK[..], &[0], &digest.0, key].concat(),
             Self::Have(salted) => [&MARK[..], &[1], &salted.to_bytes()].concat(),
@@ -57,6 +113,10 @@ impl Frame {
             }
             Self::Give(salted) => [&MARK[..], &[4], &salted.to_bytes()].concat(),
             Self::Confirm(digest) => [&MARK[..], &[5], &digest.0].concat(),
+            Self::Claim(claim) => [&MARK[..], &[6], &claim.head(), &claim.value.key].concat(),
+            Self::Deposit(claim, salted) => {
+                [&MARK[..], &[7], &claim.head(), &salted.to_bytes()].concat()
+            }
         };
         bytes.into()
     }
@@ -83,6 +143,18 @@ impl Frame {
             }
             [4, rest @ ..] => Salted::from_bytes(&bytes.slice_ref(rest)).map(Self::Give),
             [5, digest @ ..] => Some(Self::Confirm(Digest(digest.try_into().ok()?))),
+            [6, rest @ ..] => {
+                let (mut claim, key) = Claim::read_head(rest)?;
+                claim.value.key = Bytes::copy_from_slice(key);
+                let fits = (1..=KEY_BYTES_MAX).contains(&key.len());
+                fits.then_some(Self::Claim(claim))
+            }
+            [7, rest @ ..] => {
+                let (mut claim, rest) = Claim::read_head(rest)?;
+                let salted = Salted::from_bytes(&bytes.slice_ref(rest))?;
+                claim.value.key = Bytes::copy_from_slice(&salted.key);
+                Some(Self::Deposit(claim, salted))
+            }
             _ => None,
         }
     }

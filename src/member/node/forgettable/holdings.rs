@@ -15,6 +15,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
@@ -28,6 +29,7 @@ use consortium_datadir::forgettable::files::{self, Files, Name, Place, Salted};
 use super::fetcher::SOUGHT_MAX;
 use super::inbox::Inbox;
 use super::proposed::Proposed;
+use super::uploads::Uploads;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
 const LOCKS: usize = 32;
@@ -48,7 +50,7 @@ pub type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
 pub enum Found<T> {
     /// The value is stored on this member.
     Held(T),
-    /// The state has the value's digest, but the value has not arrived yet.
+    /// The state has the value's digest, but this member does not have the value.
     Lacking,
     /// The state has the value's digest, but the value was erased at its owner's request.
     Forgotten,
@@ -68,7 +70,7 @@ struct Settled {
 /// A member's forgettable values.
 pub struct Holdings {
     /// Reads from a state which values are wanted.
-    pub(super) wanted: &'static dyn Forgettable,
+    pub(crate) wanted: &'static dyn Forgettable,
     files: Files,
     state: State,
     locks: [Mutex<()>; LOCKS],
@@ -77,6 +79,7 @@ pub struct Holdings {
     /// The queue of the `forgettable` thread.
     pub(crate) inbox: Inbox,
     pub(super) proposed: Proposed,
+    pub(super) uploads: Uploads,
 }
 
 impl Holdings {
@@ -85,6 +88,7 @@ impl Holdings {
         Self {
             wanted,
             proposed: Proposed::beside(&files.0),
+            uploads: Uploads::beside(&files.0),
             files,
             state,
             locks: Default::default(),
@@ -108,6 +112,11 @@ impl Holdings {
     /// Stores a value if the application's state contains the value's salted digest. If the result
     /// is [`Found::Held`], the value is durable.
     pub fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
+        self.take_file(salted, None)
+    }
+
+    /// Like [`Holdings::take`], but moves the `file` that has the value, if there is one.
+    pub(super) fn take_file(&self, salted: &Salted, file: Option<&Path>) -> io::Result<Found<()>> {
         if self.is_unsealed(&*self.state(), salted) {
             return Ok(Found::Absent);
         }
@@ -123,7 +132,10 @@ impl Holdings {
         };
 
         if self.checked(&place, number, digest)?.is_none() {
-            self.files.write(number, salted)?;
+            match file {
+                Some(file) => self.files.adopt(number, salted, file)?,
+                None => self.files.write(number, salted)?,
+            }
             self.note_change(&place);
         }
         Ok(Found::Held(()))
@@ -165,6 +177,8 @@ impl Holdings {
             .wanted
             .stand_ins(&*state, key)
             .map_or(0, |stand_ins| stand_ins.forgotten());
+        self.uploads.waiting().on_erased(key, forgotten);
+
         let settled = self.long_histories().get(&place).copied();
         if forgotten < settled.map_or(1, |settled| settled.floor) {
             return Ok(());
@@ -436,7 +450,7 @@ impl Holdings {
         }
     }
 
-    fn lock(&self, place: &Place) -> MutexGuard<'_, ()> {
+    pub(super) fn lock(&self, place: &Place) -> MutexGuard<'_, ()> {
         let lock = &self.locks[usize::from(files::key_hash(place).0[0]) % LOCKS];
         lock.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -12,8 +12,10 @@ use bytes::Bytes;
 use consortium_application::Change;
 use consortium_application::forgettable::Prefixes;
 use consortium_net::PeerId;
+use consortium_replica::{Execute, Execution};
 
-use super::frame::{Frame, MARK};
+use super::answers::Answers;
+use super::frame::{Claim, Frame, MARK};
 use super::holdings::Holdings;
 use crate::threads::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
@@ -62,6 +64,8 @@ pub(super) struct Mail {
 pub(crate) struct Inbox {
     mail: Mutex<Mail>,
     arrived: Condvar,
+    /// The answers that HTTP requests wait for, which need not pass through the queue.
+    pub(crate) answers: Answers,
 }
 
 impl Inbox {
@@ -74,6 +78,13 @@ impl Inbox {
         let Some(frame) = Frame::from_bytes(payload) else {
             return false; // The caller then treats the frame as malformed.
         };
+
+        if let Frame::Confirm(subject) | Frame::Lack(subject) = frame {
+            let has_value = matches!(frame, Frame::Confirm(_));
+            if self.answers.deliver(from, subject, has_value) {
+                return true;
+            }
+        }
 
         let mut mail = self.mail();
         let frames = mail.frames.entry(from).or_default();
@@ -92,6 +103,11 @@ impl Inbox {
             mail.has_lost_keys |= !mail.keys.push(key);
         }
         self.arrived.notify_one();
+    }
+
+    /// Returns whether a peer waits for the worker.
+    pub(super) fn has_frames(&self) -> bool {
+        !self.mail().frames.is_empty()
     }
 
     /// Takes everything that is queued, and waits up to `limit` if there is nothing.
@@ -120,6 +136,30 @@ impl Watch {
     pub fn new(holdings: Arc<Holdings>) -> Self {
         let prefixes = holdings.wanted.prefixes(&*holdings.state());
         Self { prefixes, holdings }
+    }
+
+    /// Tells the uploads that their transactions in `block` have a result. Call this only after the
+    /// block's changes have become visible to readers of the state.
+    pub fn executed(&self, block: &Execute, execution: &Execution) {
+        let uploads = &self.holdings.uploads;
+        if uploads.waiting().is_empty() {
+            return;
+        }
+
+        let outcomes = block.operations.iter().zip(&execution.outcomes);
+        for (index, (operation, outcome)) in outcomes.enumerate() {
+            let written = self.holdings.wanted.written(operation);
+            if !written.is_empty()
+                && !outcome.is_postponed()
+                && let Some(signer) = block.signers.of(index).key()
+            {
+                let operation = Claim::digest_of(operation);
+                let mut waiting = uploads.waiting();
+                for value in written {
+                    waiting.on_executed(&value.digest, signer, &operation);
+                }
+            }
+        }
     }
 
     /// Queues the changed keys whose values are forgettable (erasable). Call this only after

@@ -53,8 +53,14 @@ impl Holdings {
     }
 
     /// Like [`Holdings::read`], but also finds the value of an agreement that is open, or that has
-    /// only just executed.
-    pub(crate) fn read_any(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
+    /// only just executed, and an upload whose transaction has only just executed.
+    pub fn read_any(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
+        self.settle_upload(digest)?;
+        self.read_stored(key, digest)
+    }
+
+    /// Like [`Holdings::read_any`], without the uploads.
+    pub(super) fn read_stored(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
         // In this order, a value cannot be missed while it is moved to its key.
         let is_open = self.wanted.is_proposed(&*self.state(), key, digest);
         let proposed = self.proposed.read(key, digest)?;

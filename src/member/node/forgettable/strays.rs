@@ -19,6 +19,7 @@ use std::{fs, io};
 
 use consortium_datadir::forgettable::PROPOSED_FOLDER;
 use consortium_datadir::forgettable::files::{FOLDER, Files, Name, Place, Salted};
+use consortium_datadir::forgettable::uploads::UploadFiles;
 use consortium_net::{Lane, Net};
 
 use super::census::Census;
@@ -56,6 +57,8 @@ struct Sweep {
 
 pub(crate) struct Strays {
     sweeps: VecDeque<Sweep>,
+    /// The uploads in the directories that were set aside, until they have been erased.
+    uploads: Vec<UploadFiles>,
     /// The position of the next proposed value to look for.
     sought: Vec<u8>,
     asked: Instant,
@@ -71,7 +74,9 @@ impl Strays {
             Kind::Versions
         };
         let mut all = vec![(data.join(PROPOSED_FOLDER), Kind::Proposed)];
+        let mut uploads = Vec::new();
         for aside in set_aside(data) {
+            uploads.push(UploadFiles::of(&aside));
             all.push((aside.join(FOLDER), versions));
             all.push((aside.join(PROPOSED_FOLDER), Kind::Proposed));
         }
@@ -85,6 +90,7 @@ impl Strays {
         };
         Self {
             sweeps: all.into_iter().map(sweep).collect(),
+            uploads,
             sought: Vec::new(),
             asked: Instant::now(),
             census: Census::new(data.join(PROPOSED_FOLDER)),
@@ -103,6 +109,13 @@ impl Strays {
         let mut sweeps = self.sweeps.iter_mut();
         if let Some(sweep) = sweeps.find(|sweep| !sweep.left.is_empty() || sweep.next <= now) {
             sweep.advance(holdings)?;
+        }
+
+        // This member has lost its promises together with its log, so it keeps none of these.
+        while let Some(files) = self.uploads.pop() {
+            for number in files.numbers()? {
+                files.erase(number)?;
+            }
         }
         counted
     }

@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_application::Reader;
-use consortium_application::forgettable::{Forgettable, Prefixes, ProposedValue, StandIns};
-use consortium_crypto::Digest;
+use consortium_application::forgettable::{
+    Forgettable, Prefixes, ProposedValue, StandIns, Written,
+};
+use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::forgettable::Salted;
 use consortium_datadir::forgettable::files::{Name, Place};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
-use super::frame::{Frame, MARK, Offer};
+use super::frame::{Claim, Frame, MARK, Offer};
 use super::inbox::Inbox;
 use crate::threads::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
@@ -28,6 +30,14 @@ impl Forgettable for NothingWanted {
 
     fn stand_ins<'a>(&self, _: &'a dyn Reader, _: &'a [u8]) -> Option<Box<dyn StandIns + 'a>> {
         None
+    }
+
+    fn is_erasable(&self, _: &dyn Reader, _: &[u8]) -> bool {
+        false
+    }
+
+    fn written(&self, _: &[u8]) -> Vec<Written> {
+        Vec::new()
     }
 
     fn is_unsealed(&self, _: &dyn Reader, _: &[u8], _: &[u8; 32], _: &[u8]) -> bool {
@@ -90,6 +100,7 @@ fn each_member_is_asked_in_turn_and_rounds_grow_apart_until_they_end() {
     let (mut fetcher, start) = (Fetcher::default(), Instant::now());
     let (peers, mut asked) = ([1, 2, 3].map(|it| Digest([it; 32])), Vec::new());
     fetcher.seek(start, lacking(0));
+    assert_eq!(fetcher.overdue().count(), 0);
     for pauses in 0..1000 {
         let now = start + FIRST_PAUSE * pauses;
         let mut round = BTreeSet::new();
@@ -104,6 +115,7 @@ fn each_member_is_asked_in_turn_and_rounds_grow_apart_until_they_end() {
     assert_eq!((fetcher.count(), fetcher.has_left_out), (0, false));
     fetcher.resume(start);
     assert_eq!(fetcher.count(), 1, "it is found without a scan of all keys");
+    assert_eq!(fetcher.overdue().count(), 1, "its warning stays");
 }
 
 #[test]
@@ -125,7 +137,19 @@ fn frames_and_names_have_one_form_and_nothing_else_is_read() {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let digest = Digest(rng.random());
         let key: Vec<u8> = (0..rng.random_range(1..9)).map(|_| rng.random()).collect();
+        let claim = Claim {
+            signer: PublicKey(Digest(rng.random())),
+            sequence: rng.random(),
+            operation: Digest(rng.random()),
+            value: Written {
+                key: key.clone().into(),
+                digest,
+                value_bytes_max: rng.random(),
+            },
+        };
         let frames = [
+            Frame::Claim(claim.clone()),
+            Frame::Deposit(claim, salted(key.clone(), rng.random())),
             Frame::Want(digest, key.clone().into()),
             Frame::Offer(Offer {
                 height: consortium_committee::Height(rng.random()),

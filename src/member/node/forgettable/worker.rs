@@ -1,5 +1,5 @@
-//! The thread `forgettable`, which erases forgotten values, fetches missing ones and serves them to
-//! other members.
+//! The thread `forgettable`, which settles uploads, erases forgotten values, fetches missing ones
+//! and serves them to other members.
 //!
 //! Other clients' writes must not be able to delay an erasure. Each step therefore first erases the
 //! forgotten values of all changed keys, which reads no history. Work that grows with the number of
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_api::Condition;
 use consortium_application::forgettable::Prefixes;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
@@ -27,12 +28,13 @@ use consortium_net::{Lane, Net, PeerId};
 
 use super::departure::{Departure, Handover};
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
-use super::frame::{Frame, Offer};
+use super::frame::{Claim, Frame, Offer};
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;
 use super::released::ReleaseScan;
 use super::strays::Strays;
 use super::successor;
+use super::waiting::Uploader;
 use crate::peers::removal::frames::Mailbox;
 use crate::status::SharedStatus;
 
@@ -54,6 +56,10 @@ const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
 /// step. The limit keeps this slow search from delaying the erasure of values that their owners
 /// have just asked to forget.
 const SETTLE_SLICE: Duration = Duration::from_millis(50);
+/// The interval between checks whether the ledger works, and whether values are missing.
+const REVIEW_EVERY: Duration = Duration::from_secs(2);
+/// The ledger does not count as working while transactions have waited this long for a block.
+const WORKING_WAIT_MAX: Duration = Duration::from_secs(10);
 
 const HANDING_OVER: &str = "this former member still has forgettable values, and no longer learns \
     of erasures. Keep it running, because it deletes each value once enough members have \
@@ -106,6 +112,9 @@ struct Running {
     /// The bytes charged to each peer in the second that started at `served_since`.
     served_bytes: BTreeMap<PeerId, usize>,
     served_since: Instant,
+    reviewed: Instant,
+    /// Whether further uploads may be due.
+    has_due_uploads: bool,
 }
 
 impl Worker {
@@ -138,6 +147,8 @@ impl Worker {
             met: BTreeSet::new(),
             served_bytes: BTreeMap::new(),
             served_since: Instant::now(),
+            reviewed: Instant::now(),
+            has_due_uploads: false,
         };
 
         while !running.worker.shared_status.is_ending() {
@@ -160,6 +171,13 @@ impl Running {
             return;
         };
 
+        // The uploads that have been committed are handed over too, and the others are erased.
+        if self.handover.is_none() {
+            worker.holdings.uploads.waiting().end_all();
+            while self.settle_next_upload() {}
+        }
+
+        let worker = &self.worker;
         let handover = self.handover.get_or_insert_with(|| {
             let own = worker.holdings.files().clone();
             let directories = worker.strays.directories().chain([own]);
@@ -185,7 +203,8 @@ impl Running {
 
     fn step(&mut self) {
         let is_releasing = self.release_on();
-        let is_busy = self.sweep_on() || is_releasing || !self.unsettled.is_empty();
+        let is_busy =
+            self.sweep_on() || is_releasing || self.has_due_uploads || !self.unsettled.is_empty();
         let limit = if is_busy { Duration::ZERO } else { TICK };
         let mut mail = self.worker.holdings.inbox.next(limit);
 
@@ -194,13 +213,6 @@ impl Running {
             let erased = self.worker.holdings.erase_forgotten(&key);
             self.unless_failed(erased);
             self.has_lost_keys |= !self.unsettled.push(key);
-        }
-
-        let began = Instant::now();
-        while began.elapsed() < SETTLE_SLICE
-            && let Some(key) = self.unsettled.pop()
-        {
-            self.seek(&key, self.worker.holdings.settle_changes(&key));
         }
 
         if self.served_since.elapsed() >= Duration::from_secs(1) {
@@ -213,7 +225,9 @@ impl Running {
             }
         }
 
+        self.settle_some();
         self.ask();
+        self.review();
         let Worker {
             strays,
             holdings,
@@ -222,6 +236,61 @@ impl Running {
         } = &mut self.worker;
         let swept = strays.step(holdings, net);
         self.unless_failed(swept);
+    }
+
+    /// Settles uploads and changed keys. It stops early for a peer, behind which a write may wait.
+    fn settle_some(&mut self) {
+        let began = Instant::now();
+        loop {
+            self.has_due_uploads = self.settle_next_upload();
+            if let Some(key) = self.unsettled.pop() {
+                self.seek(&key, self.worker.holdings.settle_changes(&key));
+            } else if !self.has_due_uploads {
+                return;
+            }
+
+            if began.elapsed() >= SETTLE_SLICE || self.worker.holdings.inbox.has_frames() {
+                return;
+            }
+        }
+    }
+
+    /// Returns false if no upload was due.
+    fn settle_next_upload(&mut self) -> bool {
+        let settled = self.worker.holdings.settle_next_upload();
+        self.unless_failed(settled) != Some(false)
+    }
+
+    /// Lets the uploads age, and warns of the values that no peer provides.
+    fn review(&mut self) {
+        let now = Instant::now();
+        if now - self.reviewed < REVIEW_EVERY {
+            return;
+        }
+        self.reviewed = now;
+
+        // A process that was suspended has yet to catch up, so a longer gap does not count.
+        let status = &self.worker.shared_status;
+        let holdings = &self.worker.holdings;
+        if status.condition().0 == Condition::Live
+            && status.behind().is_none()
+            && status.halted().is_none()
+            && status.symptoms().waiting_for(now) < WORKING_WAIT_MAX
+        {
+            holdings.uploads.waiting().advance(REVIEW_EVERY);
+        }
+
+        let overdue = self.fetcher.overdue();
+        let count = overdue.filter(|value| is_lacking(holdings, value)).count();
+        let warning = (count > 0 && self.handover.is_none()).then(|| {
+            format!(
+                "this member lacks at least {count} of the forgettable values that it should hold, \
+                 and no connected member has them. Start the members that are down. If that does \
+                 not help, find the keys with `consortium list PREFIX --reveal` or `consortium \
+                 history KEY --reveal`, and have their owner forget them and write them again"
+            )
+        });
+        status.findings.set("forgettable_missing", warning);
     }
 
     /// Looks for the values of dropped keys in a few more files. Returns whether it made progress.
@@ -301,6 +370,12 @@ impl Running {
     fn seek(&mut self, key: &Bytes, settled: io::Result<Vec<(u64, Digest)>>) {
         let now = Instant::now();
         for (number, digest) in self.unless_failed(settled).unwrap_or_default() {
+            let settled = self.worker.holdings.settle_upload(&digest);
+            self.unless_failed(settled);
+            if self.worker.holdings.has(key, number, digest) {
+                continue;
+            }
+
             let lacking = Lacking {
                 key: key.clone(),
                 number,
@@ -318,23 +393,23 @@ impl Running {
 
         let now = Instant::now();
         match frame {
-            Frame::Want(digest, key) => {
-                self.serve(from, &key, &digest, |found| match found {
-                    Some(Found::Held(salted)) => Frame::Have(salted),
-                    Some(Found::Lacking | Found::Forgotten | Found::Absent | Found::TooLong)
-                    | None => Frame::Lack(digest),
-                });
-            }
+            Frame::Want(digest, key) => self.serve(from, Frame::Lack(digest), |holdings| {
+                Ok(match holdings.read_any(&key, &digest)? {
+                    Found::Held(salted) => Some(Frame::Have(salted)),
+                    Found::Lacking | Found::Forgotten | Found::Absent | Found::TooLong => None,
+                })
+            }),
             Frame::Offer(Offer { height, .. })
                 if self.worker.holdings.state().height() < height.0 => {}
             Frame::Offer(Offer { digest, key, .. }) => {
-                self.serve(from, &key, &digest, |found| match found {
-                    Some(Found::Held(_) | Found::Forgotten | Found::Absent) => {
-                        Frame::Confirm(digest)
-                    }
-                    Some(Found::Lacking | Found::TooLong) | None => Frame::Lack(digest),
+                self.serve(from, Frame::Lack(digest), |holdings| {
+                    let found = holdings.read_any(&key, &digest)?;
+                    let is_needed = matches!(found, Found::Lacking | Found::TooLong);
+                    Ok((!is_needed).then_some(Frame::Confirm(digest)))
                 });
             }
+            Frame::Claim(claim) => self.on_claim(from, &claim, None),
+            Frame::Deposit(claim, salted) => self.on_claim(from, &claim, Some(salted)),
             Frame::Give(salted) => {
                 let taken = self.worker.holdings.take_any(&salted);
                 self.unless_failed(taken);
@@ -342,21 +417,38 @@ impl Running {
             Frame::Confirm(_) => {}
             Frame::Have(salted) => {
                 // We compute the digest from the received value. If the peer sent a wrong value,
-                // its digest matches none of our requests, and the value is ignored.
+                // the state does not want that digest, and the value is ignored.
                 let digest = salted.digest();
+                let taken = self.worker.holdings.take_any(&salted);
+                if self.unless_failed(taken).is_some() {
+                    let answers = &self.worker.holdings.inbox.answers;
+                    answers.deliver(from, digest, true);
+                }
                 if self.fetcher.answered(now, &from, &digest) {
-                    let taken = self.worker.holdings.take(&salted);
-                    self.unless_failed(taken);
                     self.fetcher.found(now, &digest);
-                } else {
-                    let taken = self.worker.holdings.take_proposed(&salted);
-                    self.unless_failed(taken);
                 }
             }
             Frame::Lack(digest) => {
                 self.fetcher.answered(now, &from, &digest);
             }
         }
+    }
+
+    /// Vouches for the value of `claim` if we have it, or if `peer` has sent it along.
+    fn on_claim(&mut self, peer: PeerId, claim: &Claim, deposit: Option<Salted>) {
+        // A halted member would never learn that the value must be kept or erased.
+        if self.worker.shared_status.halted().is_some() {
+            return;
+        }
+
+        let name = claim.name();
+        self.serve(peer, Frame::Lack(name), |holdings| {
+            let signer = Some(claim.signer);
+            holdings.upload(&Uploader::Peer(peer), signer, deposit.as_slice())?;
+
+            let is_vouched = matches!(holdings.vouch(claim)?, Found::Held(_) | Found::Forgotten);
+            Ok(is_vouched.then_some(Frame::Confirm(name)))
+        });
     }
 
     fn on_frame_as_former_member(&mut self, from: PeerId, frame: Frame) {
@@ -374,26 +466,30 @@ impl Running {
                 let counted = handover.on_confirmation(from, &digest, &self.worker.holdings);
                 self.unless_failed(counted);
             }
-            Frame::Want(..) | Frame::Have(_) | Frame::Offer(_) | Frame::Give(_) => {}
+            Frame::Want(..)
+            | Frame::Have(_)
+            | Frame::Offer(_)
+            | Frame::Give(_)
+            | Frame::Claim(_)
+            | Frame::Deposit(..) => {}
         }
     }
 
-    /// Looks up a value for `peer` and sends the `answer`, unless that peer has used up its share.
-    /// The answer gets `None` if the disk has failed.
+    /// Sends `peer` the result of `answer`, unless that peer has used up its share. It gets the
+    /// `denial` if there is no result, or if the disk has failed.
     fn serve(
         &mut self,
         peer: PeerId,
-        key: &Bytes,
-        digest: &Digest,
-        answer: impl FnOnce(Option<Found<Salted>>) -> Frame,
+        denial: Frame,
+        answer: impl FnOnce(&Holdings) -> io::Result<Option<Frame>>,
     ) {
         if self.served_bytes.get(&peer) >= Some(&SERVED_BYTES_MAX) {
             return;
         }
 
         let began = Instant::now();
-        let found = self.worker.holdings.read_any(key, digest);
-        let answer = answer(self.unless_failed(found));
+        let answer = answer(&self.worker.holdings);
+        let answer = self.unless_failed(answer).flatten().unwrap_or(denial);
         let bytes = answer.to_bytes();
 
         let time_charge = began.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
@@ -433,17 +529,9 @@ impl Running {
             return;
         }
 
-        let is_lacking = |lacking: &Lacking| {
-            if holdings.has(&lacking.key, lacking.number, lacking.digest) {
-                return false;
-            }
-            let state = holdings.state();
-            let stand_ins = holdings.wanted.stand_ins(&*state, &lacking.key);
-            stand_ins.is_some_and(|stand_ins| lacking.number >= stand_ins.floor())
-        };
-
+        let is_needed = |lacking: &Lacking| is_lacking(holdings, lacking);
         let now = Instant::now();
-        for (peer, lacking) in self.fetcher.questions(now, &self.peers, is_lacking) {
+        for (peer, lacking) in self.fetcher.questions(now, &self.peers, is_needed) {
             let frame = Frame::Want(lacking.digest, lacking.key);
             net.send(peer, Lane::Bulk, frame.to_bytes());
         }
@@ -459,4 +547,15 @@ impl Running {
         }
         done.ok()
     }
+}
+
+/// Returns whether a value that was found missing is still missing and still wanted.
+fn is_lacking(holdings: &Holdings, lacking: &Lacking) -> bool {
+    if holdings.has(&lacking.key, lacking.number, lacking.digest) {
+        return false;
+    }
+
+    let state = holdings.state();
+    let stand_ins = holdings.wanted.stand_ins(&*state, &lacking.key);
+    stand_ins.is_some_and(|stand_ins| lacking.number >= stand_ins.floor())
 }

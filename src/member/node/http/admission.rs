@@ -1,7 +1,8 @@
 //! Keeps a value that could publish a secret out of the pool, and so out of the blocks.
 //!
 //! A plain HTTP caller can send one at any time, so a member refuses what the
-//! [`Admission`](crate::services::Admission) of its application does not allow.
+//! [`Admission`](crate::services::Admission) of its application does not allow. It also refuses a
+//! transaction whose erasable values too few members hold (see `custody`).
 //!
 //! The check depends on this member's newest state, so it applies only to the member's own callers
 //! and never to another member's batch.
@@ -14,7 +15,10 @@ use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_replica::Verdict;
+use futures_util::{StreamExt, stream};
 
+use super::custody;
+use crate::forgettable::{Claim, QUESTIONS_MAX};
 use crate::handle::services::Guard;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Refused;
@@ -40,23 +44,58 @@ pub(super) fn refuse_if_busy(parts: &Parts, client: &PublicKey) -> Result<(), Re
     }
 }
 
-/// Returns the error for `group` if it would publish a value that must be protected.
+/// Returns the error for `group` if it would publish a value that must be protected, or write one
+/// that could be lost.
 pub(super) async fn problem(
     handle: &Handle,
     group: &SignedGroup,
 ) -> Result<Option<Problem>, Refused> {
-    let Some(guard) = guard(&handle.parts) else {
+    let guard = guard(&handle.parts);
+    let holdings = custody::required_by(&handle.parts);
+    if guard.is_none() && holdings.is_none() {
         return Ok(None);
-    };
+    }
 
+    let mut confirmations = Vec::new();
     for transaction in transactions(handle, group) {
-        if let Some(problem) = guard(&transaction.operation)
-            && !has_executed(handle, group.client, transaction).await?
+        if let Some(guard) = &guard
+            && let Some(problem) = guard(&transaction.operation)
         {
+            if has_executed(handle, group.client, transaction).await? {
+                continue;
+            }
+            return Ok(Some(problem));
+        }
+
+        if let Some(holdings) = holdings {
+            let claims = custody::claims(&handle.parts, holdings, group.client, &transaction);
+            if !claims.is_empty() {
+                confirmations.push(confirm(handle, group.client, transaction, claims));
+            }
+        }
+    }
+
+    let mut confirmations = stream::iter(confirmations).buffer_unordered(QUESTIONS_MAX);
+    while let Some(confirmed) = confirmations.next().await {
+        if let Some(problem) = confirmed? {
             return Ok(Some(problem));
         }
     }
     Ok(None)
+}
+
+/// Returns the error for a new `transaction` if too few members vouch for one of its `claims`.
+async fn confirm(
+    handle: &Handle,
+    client: PublicKey,
+    transaction: Transaction,
+    claims: Vec<Claim>,
+) -> Result<Option<Problem>, Refused> {
+    let Err(problem) = custody::confirm(handle, claims).await else {
+        return Ok(None);
+    };
+    let has_executed = has_executed(handle, client, transaction).await?;
+    Ok((!has_executed).then_some(problem))
 }
 
 /// Like [`problem`], for a dry run. An invalid request is left to the dry run itself.

@@ -4,11 +4,13 @@ use consortium_api::{self as api, DeferredAnswers, Problem, Refusal, Wait};
 use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use futures_util::{StreamExt, stream};
 
 use super::admission;
 use super::group_proof::Origin;
 use super::host::{promise, refusal};
 use super::readiness::refuse_if_removed;
+use crate::forgettable::QUESTIONS_MAX;
 use crate::handle::Handle;
 use crate::intake::pending_replies::{Refused, Response, Settled, Settlement};
 
@@ -87,10 +89,16 @@ async fn submit_part(
         refusal.into()
     };
 
+    // A check can wait for other members, so several run at once.
+    let mut checks = Vec::with_capacity(part.len());
+    for (_, group) in part {
+        checks.push(admission::problem(handle, group));
+    }
+    let checked: Vec<_> = stream::iter(checks).buffered(QUESTIONS_MAX).collect().await;
+
     let mut problems = Vec::with_capacity(part.len());
     let mut allowed = Vec::with_capacity(part.len());
-    for (_, group) in part {
-        let problem = admission::problem(handle, group).await;
+    for ((_, group), problem) in part.iter().zip(checked) {
         let problem = problem.unwrap_or_else(|refused| Some(to_problem(refused)));
         if problem.is_none() {
             allowed.push(group.clone());

@@ -11,6 +11,7 @@ mod ballots;
 mod block_readers;
 mod bundle;
 mod current_read_metrics;
+mod custody;
 mod dry_run;
 mod event_proof;
 mod events;

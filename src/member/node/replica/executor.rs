@@ -127,6 +127,9 @@ impl Executor {
             }
         };
         self.latest.set(self.application.reader());
+        if let Some(watch) = &self.forgettable {
+            watch.executed(block, &execution);
+        }
 
         if block.is_sealed {
             let changes = StateChanges::drain(&mut *self.application, |changes| {

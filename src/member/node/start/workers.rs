@@ -162,6 +162,13 @@ impl Workers<'_> {
             return Ok(());
         };
 
+        holdings
+            .load_uploads()
+            .map_err(|source| NodeError::System {
+                what: "cannot read the forgettable values in data/uploads".into(),
+                source,
+            })?;
+
         let carried = successor_folder(&shared.dir.join(&shared.config.genesis));
         let worker = forgettable::Worker {
             me: shared.who.me,

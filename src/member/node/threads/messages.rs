@@ -267,7 +267,7 @@ pub(crate) const BLOCK_REQUESTS_MAX: usize = 16;
 pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
 
 /// The maximum number of queued requests and responses about forgettable values from one member.
-pub(crate) const FORGETTABLE_FRAMES_OF_ONE_MAX: usize = 48;
+pub(crate) const FORGETTABLE_FRAMES_OF_ONE_MAX: usize = 96;
 
 /// The capacity of the `overlay` queue. Only the newest state needs to be saved.
 pub(crate) const OVERLAY_STATES_MAX: usize = 1;

@@ -90,6 +90,7 @@ impl Folder<'_> {
                 "" if kind.is_dir() => {
                     FOLDERS.contains(&&name[..])
                         || [forgettable::FOLDER, forgettable::PROPOSED_FOLDER].contains(&&name[..])
+                        || name == forgettable::uploads::UPLOADS_FOLDER
                 }
                 "" => [STORE, LOCK].contains(&&name[..]),
                 "log" => is_log_name(&name) && kind.is_file(),

@@ -106,6 +106,7 @@ const KINDS: &[Kind] = &[
     Kind::warning("overlay_files", Recorded).step("Correct the file"),
     Kind::warning("forgettable", Recorded),
     Kind::warning("forgettable_import", Recorded),
+    Kind::warning("forgettable_missing", Recorded),
     // Its duties.
     Kind::warning("job", Polled(jobs::warnings)),
     Kind::warning("unarchived", Polled(retention::unarchived)),
