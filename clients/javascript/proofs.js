@@ -28,7 +28,7 @@ import { codeName, standIn } from "./operations.js";
 import { joinPages, PAGES } from "./pages-file.js";
 import { writeQuery } from "./queries.js";
 import { checkAnswer, SINGLE_VALUE, treeValue } from "./records.js";
-import { logRoot, mapValue } from "./trees.js";
+import { logRoot, mapValue, signedHash } from "./trees.js";
 import { certifiers, KnownSteps, ViewChain } from "./views.js";
 
 /** @typedef {string | object} Proof The text of a file, or `proof` of a member's answer. */
@@ -433,7 +433,7 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
     group.client === client && same(hash("group", sent.rest), groupDigest),
     "the signed transactions do not match the receipt",
   );
-  const said = statement("group", header.chain, [unhex(client), groupDigest]);
+  const said = statement("group", header.chain, [unhex(client), signedHash(sent.rest)]);
   need(isSigned(unhex(client), unhex(group.signature), said), "the client's signature is invalid");
   const all = sent.list(64, () => ({ name: sent.big(), expiry: sent.big(), does: sent.part(64) }));
   need(all[index]?.name === clientSequence, "the receipt is for another transaction");

@@ -30,6 +30,31 @@ export function logRoot(receipt, place, size, path) {
 }
 
 /**
+ * Returns the end of the statement that a client signs for the bytes of `group`. That is their
+ * digest, unless they end with a salt and a path because the signature is shared.
+ * @param {Uint8Array} group
+ */
+export function signedHash(group) {
+  const reader = new Reader(group);
+  const transactions = reader.list(64, () => [reader.take(16), reader.part(64)]);
+  if (reader.rest.length === 0) return hash("group", group);
+
+  reader.take(16);
+  let node = sha256(join([[0], group.subarray(0, group.length - reader.rest.length)]));
+  const position = reader.uint(8);
+  const depth = reader.rest.length / 32;
+  const isPath = Number.isInteger(depth) && depth >= 1 && depth <= 8 && position < 2 ** depth;
+  need(transactions.length === 1 && isPath, "the path of the shared signature is malformed");
+
+  for (let level = 0; level < depth; level++) {
+    const sibling = reader.take(32);
+    const isRight = (position >> level) & 1;
+    node = sha256(join(isRight ? [[1], sibling, node] : [[1], node, sibling]));
+  }
+  return join([node, [1]]);
+}
+
+/**
  * The value of `key` in the map of `root`; null where it is absent.
  * @param {string} root @param {Uint8Array} key @param {Uint8Array} way
  */

@@ -282,7 +282,7 @@ fn seeds() -> Vec<Vec<u8>> {
         // archived body refers to batches only by digest.
         if name.starts_with("encoded.body.") && !name.ends_with("transactions") {
             let mut seed = vec![BLOCKS];
-            input::push(&mut seed, BATCH, &fixture::batch(&GENESIS.chain(), 1));
+            input::push(&mut seed, BATCH, &fixture::batch(&GENESIS.chain(), 2));
             input::push(&mut seed, BODY, &body);
             seeds.push(seed);
         }

@@ -47,6 +47,11 @@ fn body(input: &[u8]) -> Run {
     assert!((1..=GROUP_TRANSACTIONS_MAX).contains(&groups.len()));
     let encoded: Vec<u8> = groups.iter().flat_map(codec::encode).collect();
     assert_eq!(encoded, input);
+    for group in groups.iter().filter(|group| group.shares_signature()) {
+        if let Ok((opened, _)) = group.open(&Digest::ZERO, &BOUNDS) {
+            assert_eq!(opened.transactions.len(), 1);
+        }
+    }
     let Ok(sequences) = parser::sequences(&groups, &BOUNDS) else {
         return Run::accepted_if(false);
     };
@@ -61,19 +66,30 @@ fn body(input: &[u8]) -> Run {
     Run::accepted_if(true)
 }
 
-/// Returns a group of two transactions, a small bundle and the largest one.
+/// Returns a group of two transactions, and small and large bundles with either form of signature.
 fn seeds() -> Vec<Vec<u8>> {
+    let signer = &KEYS[CLIENT].identity;
+    let transaction = |sequence: u64| Transaction {
+        sequence,
+        expiry: Height(1_000),
+        operation: put(b"key", b"value").into(),
+    };
     let group = |sequences: &[u64]| {
-        let transaction = |sequence: &u64| Transaction {
-            sequence: *sequence,
-            expiry: Height(1_000),
-            operation: put(b"key", b"value").into(),
-        };
-        let transactions: Vec<_> = sequences.iter().map(transaction).collect();
-        let signer = &KEYS[CLIENT].identity;
+        let transactions = Vec::from_iter(sequences.iter().copied().map(transaction));
         codec::encode(&SignedGroup::sign(&Digest::ZERO, signer, &transactions))
+    };
+    let shared = |count: u64| -> Vec<u8> {
+        let transactions = Vec::from_iter((0..count).map(transaction));
+        let groups = SignedGroup::sign_together(&Digest::ZERO, signer, &transactions, &[0; 32]);
+        groups.iter().flat_map(codec::encode).collect()
     };
     let bundle = |count: u64| -> Vec<u8> { (0..count).flat_map(|it| group(&[it])).collect() };
     let most = GROUP_TRANSACTIONS_MAX as u64;
-    vec![group(&[1, 2]), bundle(3), bundle(most)]
+    vec![
+        group(&[1, 2]),
+        bundle(3),
+        bundle(most),
+        shared(3),
+        shared(32),
+    ]
 }

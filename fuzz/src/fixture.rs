@@ -67,14 +67,21 @@ pub(crate) static GENESIS: LazyLock<Genesis> = LazyLock::new(|| {
     }
 });
 
-/// Returns an encoded batch with one `put` that the client signed.
+/// Returns an encoded batch with one `put` that the client signed. With an odd `sequence`, it shares
+/// its signature with a transaction that is not in the batch.
 pub(crate) fn batch(chain: &Digest, sequence: u64) -> Bytes {
     let transaction = Transaction {
         sequence,
         expiry: Height(1_000),
         operation: put(b"key", b"value").into(),
     };
-    let group = SignedGroup::sign(chain, &KEYS[CLIENT].identity, &[transaction]);
+    let signer = &KEYS[CLIENT].identity;
+    let group = if sequence.is_multiple_of(2) {
+        SignedGroup::sign(chain, signer, &[transaction])
+    } else {
+        let both = [transaction.clone(), transaction];
+        SignedGroup::sign_together(chain, signer, &both, &[0; 32]).remove(0)
+    };
     let groups = vec![group];
     codec::encode(&Batch { groups }).into()
 }

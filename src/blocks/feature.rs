@@ -89,6 +89,10 @@ pub enum Feature {
     RowDigests,
     /// A height is decided without ACCEPT if all members have sent the same WRITE.
     UnanimousDecisions,
+    /// One signature can cover many groups, each of which has one transaction and a Merkle path.
+    SharedSignatures,
+    /// The table of ids has room for thousands of ids a second, and keeps the newest at any age.
+    ManyIds,
 }
 
 impl Feature {
@@ -132,6 +136,8 @@ impl Feature {
             | Self::FinalErasures
             | Self::StoredValues
             | Self::RowDigests
+            | Self::SharedSignatures
+            | Self::ManyIds
             | Self::UnanimousDecisions => 7,
         }
     }

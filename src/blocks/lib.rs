@@ -29,6 +29,7 @@ mod proposal;
 pub mod quota;
 pub mod receipts;
 mod reconfiguration;
+mod shared_signature;
 mod signer;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -59,6 +60,7 @@ pub use outcome::{OUTCOME_BYTES_MAX, Outcome};
 pub use predecessor::Predecessor;
 pub use proposal::{FORMAT_VERSION, INLINE_BYTES_MAX, PROPOSAL_BYTES_MAX, Proposal, ProposalError};
 pub use reconfiguration::{Call, NextKey, ReconfigurationError};
+pub use shared_signature::{SHARED_SIGNATURE_BYTES_MAX, encoded_transactions};
 pub use signer::{Signer, Signers};
 pub use transaction::{
     Batch, CheckedBatch, GROUP_TRANSACTIONS_MAX, Group, GroupError, SignedGroup, Transaction,

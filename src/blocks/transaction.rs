@@ -4,9 +4,12 @@
 //! A client signs up to 256 transactions at once, which spreads the cost of verifying the
 //! signature. The signature covers the chain ID, the client's key and the digest of the group, so
 //! it cannot be replayed on another ledger. A group is never split across batches or blocks.
+//! Transactions whose proofs must not show each other use `shared_signature` instead.
 //!
 //! Only stateless checks are made here. `consortium::ledger` handles expiry and deduplication. The
 //! byte layout is in `docs/reference/formats.md`.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_committee::Height;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::Bounds;
 use super::codec::{self, DecodeError};
+use super::shared_signature::{Leaf, encoded_transactions};
 
 /// The maximum number of transactions that a client may sign together as one group.
 pub const GROUP_TRANSACTIONS_MAX: usize = 256;
@@ -51,10 +55,11 @@ impl Transaction {
 pub struct SignedGroup {
     /// The public key that identifies the client.
     pub client: PublicKey,
-    /// The encoded transactions. Text formats encode them as hex.
+    /// The encoded transactions, with a salt and a path if the signature is
+    /// [shared](SignedGroup::sign_together). Text formats encode them as hex.
     #[serde(with = "super::text")]
     pub bytes: Bytes,
-    /// The client's signature over the chain ID, `client` and the digest of `bytes`.
+    /// The client's signature over the chain ID, `client` and a hash of `bytes`.
     pub signature: Signature,
 }
 
@@ -129,7 +134,7 @@ impl SignedGroup {
     }
 
     /// Decodes the transactions, and returns them with the client's signature, which the caller
-    /// must verify. The bytes are hashed only once.
+    /// must verify.
     pub fn open(&self, chain: &Digest, bounds: &Bounds) -> Result<(Group, Check), GroupError> {
         let group = Group {
             client: self.client,
@@ -141,7 +146,10 @@ impl SignedGroup {
     }
 
     fn check_of(&self, chain: &Digest, digest: &Digest) -> Check {
-        let statement = statement(chain, &self.client, digest);
+        let statement = match Leaf::parse(&self.bytes) {
+            Some(leaf) => leaf.statement(chain, &self.client),
+            None => statement(chain, &self.client, digest),
+        };
         Check {
             key: self.client,
             statement,
@@ -152,8 +160,14 @@ impl SignedGroup {
     /// Decodes the transactions and checks their count, sizes and sequence numbers. The signature
     /// is not verified.
     pub fn transactions(&self, bounds: &Bounds) -> Result<Vec<Transaction>, GroupError> {
+        let got = self.bytes.len();
+        let most = bounds.group_bytes_max().min(codec::ENCODED_BYTES_MAX);
+        if got > most {
+            return Err(DecodeError::TooLong { got, most }.into());
+        }
+
         let transactions: Vec<TransactionIn> =
-            codec::decode(&self.bytes, bounds.group_bytes_max())?;
+            codec::decode(encoded_transactions(&self.bytes), most)?;
         let transactions = transactions
             .iter()
             .map(|borrowed| borrowed.within(&self.bytes));
@@ -272,7 +286,8 @@ fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Err
 }
 
 impl CheckedBatch {
-    /// Decodes a batch and returns it with the signatures that the caller must verify.
+    /// Decodes a batch and returns it with the signatures that the caller must verify. A signature
+    /// that several groups share is returned once.
     pub fn decode(
         bytes: Bytes,
         chain: &Digest,
@@ -286,9 +301,18 @@ impl CheckedBatch {
 
         let mut checks = Vec::with_capacity(count);
         let mut groups = Vec::with_capacity(count);
+        let mut shared = BTreeMap::new();
         for signed in &batch.groups {
             let (group, check) = signed.within(&bytes).open(chain, bounds)?;
             groups.push(group);
+
+            // The statement names the client, so an equal one with this signature is this check.
+            if Leaf::parse(signed.bytes).is_some() {
+                let earlier = shared.insert(check.signature.0, check.statement.clone());
+                if earlier.as_ref() == Some(&check.statement) {
+                    continue;
+                }
+            }
             checks.push(check);
         }
 
@@ -313,6 +337,13 @@ impl CheckedBatch {
             return Err(GroupError::BadSignature);
         }
         Ok(vouch(batch))
+    }
+
+    /// Returns whether any group [shares its signature](SignedGroup::shares_signature).
+    pub fn has_shared_signature(&self) -> bool {
+        let batch = codec::decode::<BatchIn>(&self.bytes, self.bytes.len());
+        let is_shared = |signed: &SignedGroupIn| Leaf::parse(signed.bytes).is_some();
+        batch.is_ok_and(|batch| batch.groups.iter().any(is_shared))
     }
 
     /// Returns the total number of transactions in the batch.

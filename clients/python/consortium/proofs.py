@@ -542,7 +542,7 @@ def check_transaction(proof: Json, header: Header) -> Result:
     sent, signature = bytes.fromhex(proof["group"]["bytes"]), fixed(proof["group"]["signature"], 64)
     need(fixed(proof["group"]["client"]) == client, "the transaction is from another client")
     need(digest("group", sent) == group, "the signed transactions do not match the receipt")
-    said = statement("group", header.chain, client, group)
+    said = statement("group", header.chain, client, signed_hash(sent))
     need(is_signed(client, signature, said), "the client's signature is invalid")
     transactions = read_group(sent)
     named, _, operation = transactions[index]
@@ -552,6 +552,33 @@ def check_transaction(proof: Json, header: Header) -> Result:
     by = time_of(header.time_us)
     fields = client.hex(), sequence, operation, height, place, code, value, by, proof
     return Result(*fields, neighbours=len(transactions) - 1)
+
+
+def signed_hash(group: bytes) -> bytes:
+    """Returns the end of the statement that a client signs for the bytes of `group`.
+
+    That is their digest, unless they end with a salt and a path because the signature is shared.
+    """
+    r = Reader(group)
+    count = r.u(64)
+    for _ in range(count):
+        r.take(16)
+        r.part(64)
+    if not r.left:
+        return digest("group", group)
+
+    r.take(16)
+    node = hashlib.sha256(b"\0" + group[: len(group) - r.left]).digest()
+    position = r.u(8)
+    depth, excess = divmod(r.left, 32)
+    is_valid = count == 1 and 1 <= depth <= 8 and not excess and position < 2**depth
+    need(is_valid, "the path of the shared signature is malformed")
+
+    for level in range(depth):
+        sibling = r.take(32)
+        pair = sibling + node if position >> level & 1 else node + sibling
+        node = hashlib.sha256(b"\1" + pair).digest()
+    return node + b"\1"
 
 
 def read_group(data: bytes) -> list[tuple[int, int, bytes]]:

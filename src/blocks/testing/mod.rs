@@ -219,13 +219,27 @@ pub fn receipt(group: &SignedGroup, outcome: &Outcome) -> Receipt {
 
 /// A proof of the second transaction of a group, as leaf 3 of 6, certified one height later.
 pub fn transaction_proof(genesis: &Genesis) -> TransactionProof {
+    proof_of_group(genesis, group(&genesis.chain()), 1)
+}
+
+/// Like [`transaction_proof`], but the transaction is the third of five that share a signature.
+pub fn shared_signature_proof(genesis: &Genesis) -> TransactionProof {
+    let mut five = vec![transactions().remove(0); 5];
+    five[2] = transactions().remove(1);
+    let mut groups = SignedGroup::sign_together(&genesis.chain(), &client(), &five, &[7; 32]);
+    proof_of_group(genesis, groups.remove(2), 0)
+}
+
+fn proof_of_group(genesis: &Genesis, group: SignedGroup, index: u32) -> TransactionProof {
     let view = genesis.view().expect("founders make a view");
-    let group = group(view.chain());
     let outcome = Outcome {
         code: 0,
         bytes: Bytes::from_static(b"done"),
     };
-    let receipt = receipt(&group, &outcome);
+    let receipt = Receipt {
+        index,
+        ..receipt(&group, &outcome)
+    };
     let mut tree = ReceiptTree::<MemoryNodes>::default();
     for n in 0u8..6 {
         let other = leaf_hash(&[n]);

@@ -6,6 +6,7 @@ mod golden;
 mod proofs;
 mod replay;
 mod rules;
+mod shared_signature;
 mod view_chain;
 
 use consortium_committee::{Claim, ClaimKind, Height, Lock, Regency};

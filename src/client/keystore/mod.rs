@@ -18,6 +18,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -175,6 +176,17 @@ impl Keystore {
             reason: format!("the file is damaged: {error}"),
         };
         serde_json::from_str(&text).map(Some).map_err(damaged)
+    }
+
+    /// Returns when a transaction was saved in this directory under `id`, if there is one.
+    pub(crate) fn saved_at(
+        &self,
+        chain: &Digest,
+        client: &PublicKey,
+        id: &str,
+    ) -> Option<SystemTime> {
+        let file = fs::metadata(self.id_path(chain, client, id)).ok()?;
+        file.modified().ok()
     }
 
     /// Returns the chains for which a transaction is saved under `id`.

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consortium_api::{Event, EventProof, Outcome};
 use consortium_application::{Application, Registry, ordered_json, ordered_keys};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_several};
-use consortium_blocks::{Header, Transaction, codec, time};
+use consortium_blocks::{Header, Transaction, codec, encoded_transactions, time};
 use consortium_crypto::{Digest, Domain};
 use consortium_membership::register::describe::{operation_json, operation_keys};
 use consortium_membership::register::is_own;
@@ -121,7 +121,8 @@ impl EventChecker {
         for group in &proof.groups {
             // Decode only the signed transactions that a verified receipt refers to.
             if let Some(named) = groups.get_mut(&Digest::of(Domain::Group, &group.0)) {
-                *named = codec::decode(&group.0, codec::ENCODED_BYTES_MAX).map_err(unproved)?;
+                let encoded = encoded_transactions(&group.0);
+                *named = codec::decode(encoded, codec::ENCODED_BYTES_MAX).map_err(unproved)?;
             }
         }
 

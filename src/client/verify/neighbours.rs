@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use consortium_application::queries;
 use consortium_blocks::proof::{Proof, TransactionProof};
-use consortium_blocks::{Transaction, codec};
+use consortium_blocks::{Transaction, codec, encoded_transactions};
 
 /// Whether a proof file may contain values that it does not prove.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl Neighbours {
 
 /// Returns the proved transaction, unless others were signed together with it.
 fn only_transaction(proof: &TransactionProof) -> Result<Transaction, NeighbourError> {
-    let bytes = &proof.group.bytes;
+    let bytes = encoded_transactions(&proof.group.bytes);
     let group = codec::decode::<Vec<Transaction>>(bytes, bytes.len()).unwrap_or_default();
     let [transaction] = group.try_into().map_err(|_| NeighbourError::Transactions)?;
     Ok(transaction)

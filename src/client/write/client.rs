@@ -113,6 +113,7 @@ pub struct Shared {
     /// Whether only a client with a [`Safeguard`] may sign the operations of the application.
     pub(super) needs_safeguard: bool,
     pub(super) warnings: Warnings,
+    pub(super) upgrade: super::shared_signatures::Upgrade,
     pub(super) former_keys: former_keys::Cache,
 }
 
@@ -155,6 +156,7 @@ impl Client {
             link: Mutex::new(Link::new(transport, &rules, &secret.public())),
             needs_safeguard: needs_safeguard(&rules, parameters),
             warnings: Warnings::default(),
+            upgrade: Default::default(),
             rules,
             parameters: parameters.clone(),
             secret,

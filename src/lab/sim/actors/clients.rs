@@ -8,6 +8,9 @@
 //!
 //! A transaction whose expiry happens to mark it as having an id is signed again after it has
 //! expired, if the ledger was founded with format 4 or later. It must still execute at most once.
+//!
+//! On a ledger that was founded with format 7 or later, every other lone transaction shares its
+//! signature with one that is never sent. Its repetitions therefore come in both forms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +76,27 @@ pub(crate) fn signed(
     transactions: Vec<Transaction>,
 ) -> Submission {
     let signed = SignedGroup::sign(chain, secret, &transactions);
+    let group = Group {
+        client: signed.client,
+        digest: signed.digest(),
+        transactions,
+    };
+    vouch((signed, group))
+}
+
+/// Like [`signed`] for one transaction, whose signature also covers another that is never sent.
+fn signed_with_another(
+    chain: &Digest,
+    secret: &SecretKey,
+    transactions: Vec<Transaction>,
+) -> Submission {
+    let unsent = Transaction {
+        sequence: u64::MAX,
+        ..transactions[0].clone()
+    };
+    let both = [unsent, transactions[0].clone()];
+    let signed = SignedGroup::sign_together(chain, secret, &both, &[0; 32]).remove(1);
+
     let group = Group {
         client: signed.client,
         digest: signed.digest(),
@@ -330,7 +354,15 @@ impl Clients {
     }
 
     fn send(&mut self, who: usize, transactions: Vec<Transaction>) -> Submission {
-        let submission = signed(&self.chain, &self.clients[who].secret, transactions);
+        let secret = &self.clients[who].secret;
+        let shares_signature = transactions.len() == 1
+            && self.submitted.is_multiple_of(2)
+            && self.genesis.rules().has(Feature::SharedSignatures);
+        let submission = if shares_signature {
+            signed_with_another(&self.chain, secret, transactions)
+        } else {
+            signed(&self.chain, secret, transactions)
+        };
         let group = &submission.1;
         let names = group
             .transactions

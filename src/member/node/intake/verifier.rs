@@ -257,10 +257,15 @@ impl Checks {
         judged
     }
 
-    /// Returns whether a peer's batch may be ordered. From format 3 any batch may, because the
-    /// rules can change before it executes. Execution then rejects its invalid operations.
+    /// Returns whether a peer's batch may be ordered. From format 3 it may have any operation,
+    /// because the rules can change before it executes. Execution then rejects the invalid ones.
     fn admits(&self, batch: &CheckedBatch) -> bool {
+        // A member that supports only an earlier format could not decode such a batch.
         let rules = self.rules();
+        if !rules.has(Feature::SharedSignatures) && batch.has_shared_signature() {
+            return false;
+        }
+
         let mut transactions = batch.groups.iter().flat_map(|group| &group.transactions);
         rules.has(Feature::InvalidOperationResults)
             || transactions.all(|one| self.check(&one.operation, rules, Origin::Peer).is_ok())
@@ -310,7 +315,7 @@ impl Checks {
         frame_checker: &FrameChecker,
         order: &fsm::Message,
     ) -> Result<bool, HearError> {
-        if self.rules().has(Feature::InvalidOperationResults) {
+        if self.rules().has(Feature::SharedSignatures) {
             return Ok(true); // `admits` would accept any batch, so none need be decoded again.
         }
         let (fsm::Message::Propose(_, payload)
@@ -341,10 +346,16 @@ impl Checks {
         groups: impl Iterator<Item = &'a SignedGroup>,
     ) -> Vec<Result<CheckedGroup, Refused>> {
         let mut opened = Vec::new();
-        let mut signatures = Vec::new();
+        let mut signatures: Vec<Check> = Vec::new();
         for signed in groups {
             opened.push(self.open_group(signed).map(|(group, check)| {
-                signatures.push(check);
+                // The groups of a bundle follow each other, and may share their signature.
+                let is_same = |last: &Check| {
+                    last.signature == check.signature && last.statement == check.statement
+                };
+                if !signatures.last().is_some_and(is_same) {
+                    signatures.push(check);
+                }
                 (signed.clone(), group, signatures.len() - 1)
             }));
         }
@@ -377,6 +388,13 @@ impl Checks {
 
         let rules = self.rules();
         for one in &group.transactions {
+            if signed.shares_signature() && !rules.has(Feature::SharedSignatures) {
+                return Err(Refused::Operation {
+                    sequence: one.sequence,
+                    reason: format!("a ledger of {rules} does not support shared signatures"),
+                });
+            }
+
             let checked = self.check(&one.operation, rules, Origin::Client);
             checked.map_err(|reason| Refused::Operation {
                 sequence: one.sequence,
