@@ -29,7 +29,7 @@ use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
 use crate::contract::Executed;
 use crate::ledger::digest::{hash_base, hash_ids, write_entry};
-use crate::ledger::{Base, ByPlace, IdChunk, Name, Parts, chunk_bytes_max};
+use crate::ledger::{Base, ByPlace, IdChunk, IdFile, Name, Parts, chunk_bytes_max};
 
 /// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
@@ -290,6 +290,7 @@ pub struct Content {
 pub struct Reader {
     head: Vec<u8>,
     ids: Vec<Arc<IdChunk>>,
+    id_file: Option<Arc<dyn IdFile>>,
     memory: ByPlace,
     /// The receipt index of the last transaction in `memory`.
     last: Option<u64>,
@@ -297,6 +298,14 @@ pub struct Reader {
 }
 
 impl Reader {
+    /// Creates a reader that keeps the records of ids in `id_file`, or in memory without one.
+    pub fn new(id_file: Option<Arc<dyn IdFile>>) -> Self {
+        Self {
+            id_file,
+            ..Self::default()
+        }
+    }
+
     /// Adds the next segment, which the caller must have verified against the manifest.
     ///
     /// # Errors
@@ -312,10 +321,14 @@ impl Reader {
             Section::Memory if segment.starts_with(&IDS_HEAD) => {
                 let mut reader = consortium_util::Reader::new(&segment[IDS_HEAD.len()..]);
                 while !reader.is_empty() {
-                    let chunk = IdChunk::read(&mut reader).ok_or_else(|| ReadError::Segment {
-                        index,
-                        what: "a chunk of ids is malformed".into(),
-                    })?;
+                    let mut chunk =
+                        IdChunk::read(&mut reader).ok_or_else(|| ReadError::Segment {
+                            index,
+                            what: "a chunk of ids is malformed".into(),
+                        })?;
+                    if let Some(file) = &self.id_file {
+                        chunk.move_to(&**file);
+                    }
                     self.ids.push(Arc::new(chunk));
                 }
             }

@@ -53,7 +53,9 @@ use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
 pub(crate) use self::ids::chunk_bytes_max;
-pub use self::ids::{EarlierKey, IdChange, IdChunk, IdScope, id_shares, id_step_blocks, ids_limit};
+pub use self::ids::{
+    EarlierKey, IdChange, IdChunk, IdFile, IdScope, StoredIds, id_shares, id_step_blocks, ids_limit,
+};
 pub use self::memory::{ByPlace, ExternalEntry, ExternalMemory};
 pub use self::memory::{Entries, Memory};
 pub use self::memory_shares::{RESERVE, Remembered};

@@ -98,7 +98,7 @@ fn ballots_ids_and_the_prefixes_of_a_client_have_their_limits() {
             expiry_blocks_max,
             ..Parameters::default()
         };
-        assert_eq!(ids_limit(&parameters), ids);
+        assert_eq!(ids_limit(&parameters, LedgerRules::new(4, 0)), ids);
         assert_eq!(id_step_blocks(&parameters), step_blocks);
     }
     let is_valid = |count: usize, bytes: usize| {

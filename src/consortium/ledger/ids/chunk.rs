@@ -1,4 +1,4 @@
-//! The records of ids, and the chunks in which they are stored, hashed and forgotten.
+//! The chunks in which the records of ids are stored, hashed and forgotten.
 //!
 //! `src/consortium/FORMATS.md` specifies the bytes.
 
@@ -10,13 +10,9 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 use consortium_util::Reader;
 
-use crate::contract::Executed;
+use super::records::{CHUNK_RECORDS, Fingerprint, IdFile, IdRecord, RECORD_BYTES, Records};
 use crate::ledger::Name;
 
-/// The number of records in a full chunk. A block that adds an id copies the last chunk, and the
-/// database rewrites it, so chunks are small.
-pub(super) const CHUNK_RECORDS: usize = 1_024;
-const RECORD_BYTES: usize = 24;
 const WRITE_BYTES: usize = 12;
 /// The size of the longest chunk without named writes, in which every record has its own account.
 const CHUNK_BYTES_MAX: usize = 28 + CHUNK_RECORDS * (8 + RECORD_BYTES);
@@ -35,10 +31,6 @@ pub(super) const UNNAMED_ACCOUNT: Account = u32::MAX;
 /// The account of the ids that were inherited from a predecessor ledger.
 const INHERITED_ACCOUNT: Account = u32::MAX - 1;
 
-/// The first 96 bits of the hash of a transaction's name. To block one of a billion predictable ids
-/// of another client, an attacker would have to try about 2^66 names.
-pub(super) type Fingerprint = [u8; 12];
-
 /// Returns a bound on the size of each of `chunks`, which stays the same while they fill.
 pub(crate) fn chunk_bytes_max(chunks: &[Arc<IdChunk>]) -> usize {
     if chunks.iter().all(|chunk| chunk.writes.is_empty()) {
@@ -56,41 +48,6 @@ pub(super) fn fingerprint((client, sequence): &Name) -> Fingerprint {
 
 fn prefix<const N: usize>(bytes: &[u8]) -> [u8; N] {
     *bytes.first_chunk().expect("the prefix must fit")
-}
-
-/// What is remembered about one transaction with an id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ledger) struct IdRecord {
-    pub(super) name: Fingerprint,
-    /// The start of the operation's digest. It only chooses between two responses, neither of which
-    /// executes anything, and only the signer could search for a collision.
-    operation: [u8; 4],
-    height: [u8; 6],
-    code: [u8; 2],
-}
-
-impl IdRecord {
-    pub(super) fn new(name: &Name, executed: &Executed) -> Self {
-        Self {
-            name: fingerprint(name),
-            operation: prefix(&executed.operation.0),
-            height: prefix(&executed.height.0.to_le_bytes()),
-            code: executed.outcome.code.to_le_bytes(),
-        }
-    }
-
-    pub(super) fn is_of(&self, operation: &Digest) -> bool {
-        operation.0.starts_with(&self.operation)
-    }
-
-    pub(super) fn height(&self) -> Height {
-        let [a, b, c, d, e, f] = self.height;
-        Height(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]))
-    }
-
-    pub(super) fn code(&self) -> u16 {
-        u16::from_le_bytes(self.code)
-    }
 }
 
 /// A successful write with an id, as it is remembered under its signer's name from format 6.
@@ -115,6 +72,11 @@ impl NamedWrite {
             content: prefix(&content.finish().0),
             key: prefix(&signer.finish().0),
         }
+    }
+
+    /// Returns the write that stands for every operation of `key`. No operation has this digest.
+    pub(super) fn of_any_operation(name: &str, key: &PublicKey) -> Self {
+        Self::new(name, key, &Digest::ZERO)
     }
 }
 
@@ -161,7 +123,7 @@ pub struct IdChunk {
     pub(super) due: Option<Height>,
     /// The number of records for which each account pays.
     pub(super) accounts: BTreeMap<Account, u32>,
-    pub(super) records: Vec<IdRecord>,
+    pub(super) records: Records,
     /// There is at most one for each record.
     pub(super) writes: Vec<NamedWrite>,
     /// A chunk has either records or keys.
@@ -175,7 +137,7 @@ impl IdChunk {
             last_us: 0,
             due: None,
             accounts: BTreeMap::new(),
-            records: Vec::new(),
+            records: Records::InMemory(Vec::new()),
             writes: Vec::new(),
             keys: Vec::new(),
         }
@@ -193,18 +155,21 @@ impl IdChunk {
             return self.clone();
         }
 
-        let height = [0; 6];
-        let records = self
-            .records
-            .iter()
-            .map(|record| IdRecord { height, ..*record });
+        let records = self.records.read();
+        let records = records.iter().map(|record| record.without_height());
         Self {
             accounts: [(INHERITED_ACCOUNT, self.records.len() as u32)].into(),
-            records: records.collect(),
+            records: Records::InMemory(records.collect()),
             writes: self.writes.clone(),
             keys: Vec::new(),
             ..*self
         }
+    }
+
+    /// Moves the records of a full chunk from memory to `file`. A caller that reads many chunks
+    /// should do so with each before it reads the next.
+    pub fn move_to(&mut self, file: &dyn IdFile) {
+        self.records.move_to(file);
     }
 
     /// Returns the chunk's number. The chunks of a table have consecutive numbers.
@@ -228,12 +193,7 @@ impl IdChunk {
             bytes.extend_from_slice(&count.to_le_bytes());
         }
 
-        for record in &self.records {
-            bytes.extend_from_slice(&record.name);
-            bytes.extend_from_slice(&record.operation);
-            bytes.extend_from_slice(&record.height);
-            bytes.extend_from_slice(&record.code);
-        }
+        self.records.write(&mut bytes);
         for write in &self.writes {
             bytes.extend_from_slice(&write.content);
             bytes.extend_from_slice(&write.key);
@@ -277,15 +237,11 @@ impl IdChunk {
             chunk.accounts.insert(account, count);
         }
 
-        chunk.records.reserve_exact(total);
+        let mut records = Vec::with_capacity(total);
         for _ in 0..total {
-            chunk.records.push(IdRecord {
-                name: reader.array().ok()?,
-                operation: reader.array().ok()?,
-                height: reader.array().ok()?,
-                code: reader.array().ok()?,
-            });
+            records.push(IdRecord(reader.array().ok()?));
         }
+        chunk.records = Records::InMemory(records);
 
         if writes > total {
             return None;

@@ -10,6 +10,10 @@
 //! the earlier blocks that this member has applied. What those formats compute cannot change, so
 //! it only lets a member answer a retry instead of ordering it.
 //!
+//! No id is released early. A signer cannot know that its caller has received the result, so the
+//! retry may yet reach another signer, which has only the ledger to ask. A busy ledger therefore has
+//! hundreds of millions of ids, whose `records` are in a file and whose `index` is in memory.
+//!
 //! An id is recorded under its key. The modules `names` and `twins` make it protect the other keys
 //! with the same name too.
 //!
@@ -21,11 +25,15 @@
 //!   `a_retry_that_was_signed_in_time_expires_before_its_id_is_forgotten`.
 //! - From format 5, one jump of the block time, of any length, shortens no id's protection. Tested
 //!   by `from_format_5_an_id_outlives_a_jump_of_the_block_time`.
+//! - From format 7, the newest ids stay whatever their age. Tested by
+//!   `from_format_7_a_quiet_ledger_recognises_a_retry_after_ten_years`.
 //! - No header, digest or snapshot depends on the local table. Tested by
 //!   `before_format_4_a_member_recognises_a_late_retry_but_computes_the_same`.
 
 mod chunk;
+mod index;
 mod names;
+mod records;
 mod room;
 mod table;
 mod twin_index;
@@ -41,10 +49,13 @@ use consortium_membership::register::is_own;
 pub use self::chunk::IdChunk;
 pub(super) use self::chunk::NamedWrite;
 pub(crate) use self::chunk::chunk_bytes_max;
-use self::chunk::{HELD, IdRecord};
+use self::chunk::{HELD, fingerprint};
 pub use self::names::EarlierKey;
 pub(super) use self::names::ReplacedKeys;
+use self::records::IdRecord;
+pub use self::records::{IdFile, StoredIds};
 pub(super) use self::room::IdRoom;
+use self::room::retained_ids;
 pub use self::room::{id_shares, ids_limit};
 use self::table::{IdTable, NewId};
 pub(super) use self::twins::IdUse;
@@ -160,13 +171,25 @@ impl Ledger {
         chunks: impl IntoIterator<Item = Arc<IdChunk>>,
     ) -> Result<Self, RestoreError> {
         let table = IdTable::restore(scope, chunks);
-        let table = table.map_err(|chunk| RestoreError::Ids { chunk })?;
+        let mut table = table.map_err(|chunk| RestoreError::Ids { chunk })?;
 
         match scope {
-            IdScope::Agreed => self.ids.agreed = table,
+            IdScope::Agreed => {
+                if let Some(file) = self.ids.agreed.file() {
+                    table.use_file(file);
+                }
+                self.ids.agreed = table;
+            }
             IdScope::Local => self.ids.local = Some(table),
         }
         Ok(self)
+    }
+
+    /// Keeps the records of the agreed ids in `file`. Without one, they stay in memory.
+    #[must_use]
+    pub fn with_id_file(mut self, file: Arc<dyn IdFile>) -> Self {
+        self.ids.agreed.use_file(file);
+        self
     }
 
     /// Returns the chunks of the agreed table of ids, in ascending order.
@@ -211,38 +234,39 @@ impl Ledger {
     /// Ages both tables, and records the ids of `block`, whose results are `executed`.
     pub(super) fn record_ids(&mut self, block: &UnderWay, executed: &[Executed]) -> Vec<IdChange> {
         let grace_blocks = grace_blocks(&self.parameters);
-        let holds_chunks = self.rules_in_effect().has(Feature::StableIds);
+        let rules = self.rules_in_effect();
+        let retained = retained_ids(&self.parameters, rules);
         let Ids { agreed, local } = &mut self.ids;
         let mut changes = Vec::new();
 
-        for table in local.iter_mut().chain([&mut *agreed]) {
-            if holds_chunks {
+        let local_table = local.iter_mut().map(|table| (table, 0));
+        for (table, retained) in local_table.chain([(&mut *agreed, retained)]) {
+            if rules.has(Feature::StableIds) {
                 table.mark_due(block.timestamp_us, HELD, &mut changes);
                 table.release(block.timestamp_us, block.height, &mut changes);
             } else {
                 table.mark_due(block.timestamp_us, block.height, &mut changes);
             }
-            table.drop_due_before(block.height.minus(grace_blocks), &mut changes);
+            table.drop_due_before(block.height.minus(grace_blocks), retained, &mut changes);
         }
 
         let records = block.judgement.fresh.iter().zip(executed);
         let records = records.filter_map(|(fresh, executed)| {
-            let has_succeeded = executed.outcome.code == 0;
+            let account = fresh.id_account?;
+            let name = fingerprint(&fresh.name);
+            let code = executed.outcome.code;
             Some(NewId {
-                account: fresh.id_account?,
-                record: IdRecord::new(&fresh.name, executed),
-                write: if has_succeeded {
-                    fresh.named_write
-                } else {
-                    None
-                },
+                account,
+                record: IdRecord::new(name, &executed.operation, executed.height, code),
+                write: fresh.named_write.filter(|_| code == 0),
             })
         });
 
-        if self.register.rules_in_effect().has(Feature::LastingIds) {
-            agreed.append(records, block.timestamp_us, &mut changes);
+        let merges_writes = rules.has(Feature::ManyIds);
+        if rules.has(Feature::LastingIds) {
+            agreed.append(records, block.timestamp_us, merges_writes, &mut changes);
         } else if let Some(local) = local {
-            local.append(records, block.timestamp_us, &mut changes);
+            local.append(records, block.timestamp_us, merges_writes, &mut changes);
         }
         changes
     }

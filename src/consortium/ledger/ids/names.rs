@@ -92,8 +92,8 @@ impl Ledger {
             self.holders_before_restore(key)
         };
 
-        let mut records = self.ids.agreed.promised().flat_map(|chunk| &chunk.records);
-        let oldest = records.next().map(|record| record.height());
+        let mut promised = self.ids.agreed.promised();
+        let oldest = promised.find_map(|chunk| chunk.records.first_height());
 
         // A key can have had the name several times.
         let mut seen = BTreeSet::from([key]);

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use consortium_blocks::quota::{Division, Resource, Shares, UNNAMED};
-use consortium_blocks::{Feature, Parameters};
+use consortium_blocks::{Feature, LedgerRules, Parameters};
 use consortium_crypto::PublicKey;
 
 use super::chunk::{Account, UNNAMED_ACCOUNT};
@@ -16,21 +16,44 @@ use super::table::IdTable;
 use crate::ledger::Ledger;
 use crate::ledger::memory_shares::FORMER;
 
-/// The limit on a ledger with the default parameters. Each half of its common room holds 9
-/// million ids, which is 100 a second.
+/// The limit before format 7 on a ledger with the default parameters. It allows 267 ids a second.
 const IDS_MAX: u64 = 24_000_000;
 /// A ledger that was founded for small machines has this many ids for each remembered transaction.
 const IDS_PER_REMEMBERED: u64 = 12;
+/// The limit is this much larger from format 7. The common room then takes 3,200 ids a second.
+const MANY_IDS_FACTOR: u64 = 16;
+/// From format 7, this fraction of the earlier limit stays whatever its age. By default that is 4
+/// million ids, which last a ledger with 1,000 writes a day for more than ten years.
+const RETAINED_DIVISOR: u64 = 6;
+
+/// Returns the limit before format 7. From then on it applies to the named writes that are
+/// remembered with their operations, because those stay in memory.
+pub(super) fn small_limit(parameters: &Parameters) -> u64 {
+    (IDS_PER_REMEMBERED * u64::from(parameters.remembered_max)).min(IDS_MAX)
+}
 
 /// Returns the number of ids that is divided between the accounts.
-pub fn ids_limit(parameters: &Parameters) -> u64 {
-    (IDS_PER_REMEMBERED * u64::from(parameters.remembered_max)).min(IDS_MAX)
+pub fn ids_limit(parameters: &Parameters, rules: LedgerRules) -> u64 {
+    if rules.has(Feature::ManyIds) {
+        MANY_IDS_FACTOR * small_limit(parameters)
+    } else {
+        small_limit(parameters)
+    }
+}
+
+/// Returns how many of the newest ids stay after their lifetime.
+pub(super) fn retained_ids(parameters: &Parameters, rules: LedgerRules) -> u64 {
+    if rules.has(Feature::ManyIds) {
+        small_limit(parameters) / RETAINED_DIVISOR
+    } else {
+        0
+    }
 }
 
 /// Returns the shares of ids that follow from the `voted` shares. They are listed under
 /// [`Resource::Transactions`].
-pub fn id_shares(parameters: &Parameters, voted: &Shares) -> Shares {
-    let limit = u128::from(ids_limit(parameters));
+pub fn id_shares(parameters: &Parameters, rules: LedgerRules, voted: &Shares) -> Shares {
+    let limit = u128::from(ids_limit(parameters, rules));
     let mut shares = Shares::default();
     for (resource, account, share) in voted.iter() {
         if resource != Resource::Transactions {
@@ -61,13 +84,14 @@ pub(in crate::ledger) struct IdRoom {
 impl IdRoom {
     /// Measures the room for the next block, which has `transactions` transactions.
     pub(in crate::ledger) fn new(ledger: &Ledger, transactions: usize) -> Self {
+        let rules = ledger.rules_in_effect();
         let table = match &ledger.ids.local {
-            Some(local) if !ledger.rules_in_effect().has(Feature::LastingIds) => local,
+            Some(local) if !rules.has(Feature::LastingIds) => local,
             _ => &ledger.ids.agreed,
         };
 
-        let limit = ids_limit(&ledger.parameters);
-        let shares = id_shares(&ledger.parameters, &ledger.shares);
+        let limit = ids_limit(&ledger.parameters, rules);
+        let shares = id_shares(&ledger.parameters, rules, &ledger.shares);
         let division = Division::new(limit, &ledger.voters).voted(&shares, Resource::Transactions);
 
         let mut room = Self {
@@ -79,10 +103,19 @@ impl IdRoom {
             unused: BTreeMap::new(),
         };
 
+        // Thousands of keys could add a named write with every id. Those take memory, so too many
+        // of them close the common room.
+        let has_too_many_writes =
+            rules.has(Feature::ManyIds) && table.writes() >= 2 * small_limit(&ledger.parameters);
+
         // Naming the accounts visits every member, so it is skipped while there is ample room.
-        if room.free < room.held_back + transactions as u64 {
+        if has_too_many_writes || room.free < room.held_back + transactions as u64 {
             let used = ledger.ids_in(table);
-            room.free = division.free(used.values().copied());
+            room.free = if has_too_many_writes {
+                0
+            } else {
+                division.free(used.values().copied())
+            };
             let unused = |(name, used): (&str, u64)| division.share(name).saturating_sub(used);
             room.unused = used
                 .into_iter()

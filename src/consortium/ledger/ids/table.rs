@@ -21,21 +21,19 @@ use std::sync::Arc;
 
 use consortium_committee::Height;
 
-use super::chunk::{
-    Account, CHUNK_RECORDS, Fingerprint, HELD, IdChunk, IdRecord, InheritedKey, NamedWrite,
-    fingerprint,
-};
+use super::chunk::{Account, HELD, IdChunk, InheritedKey, NamedWrite, fingerprint};
+use super::index::IdIndex;
+use super::records::{CHUNK_RECORDS, Fingerprint, IdFile, IdRecord};
 use super::twin_index::TwinIndex;
 use super::{IdChange, IdScope, LIFETIME_US, PROMISED_US};
 use crate::ledger::Name;
-use crate::lookup::Finder;
 
 /// The most chunks that one block marks as due, releases or drops. It bounds the work of the first
 /// blocks after a pause.
 const CHUNKS_PER_BLOCK: usize = 16;
 
-/// The number of a record, counted from the start of chunk 0, modulo 2^32. A table has far fewer
-/// records than that.
+/// The place of a named write, counted from the start of chunk 0, modulo 2^32. A table has far
+/// fewer places than that.
 type Position = u32;
 
 /// The entry that a block adds to a table for one transaction.
@@ -49,7 +47,7 @@ pub(super) struct NewId {
 pub(super) struct IdTable {
     scope: IdScope,
     chunks: VecDeque<Arc<IdChunk>>,
-    index: Finder<Position>,
+    index: IdIndex,
     twins: TwinIndex,
     /// The chunks of inherited keys that are still promised.
     key_chunks: VecDeque<Arc<IdChunk>>,
@@ -58,15 +56,14 @@ pub(super) struct IdTable {
     accounts: BTreeMap<Account, u64>,
     /// The number of all records.
     len: u64,
+    /// The number of all named writes.
+    writes: u64,
+    file: Option<Arc<dyn IdFile>>,
 }
 
 fn position(chunk: &IdChunk, offset: usize) -> Position {
     let first = (chunk.number as u32).wrapping_mul(CHUNK_RECORDS as u32);
     first + offset as u32
-}
-
-fn record_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> &IdRecord {
-    &chunk_at(chunks, at).records[at as usize % CHUNK_RECORDS]
 }
 
 fn write_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> NamedWrite {
@@ -83,11 +80,13 @@ impl IdTable {
         Self {
             scope,
             chunks: VecDeque::new(),
-            index: Finder::default(),
+            index: IdIndex::default(),
             twins: TwinIndex::default(),
             key_chunks: VecDeque::new(),
             accounts: BTreeMap::new(),
             len: 0,
+            writes: 0,
+            file: None,
         }
     }
 
@@ -112,11 +111,12 @@ impl IdTable {
             if !chunk.keys.is_empty() && chunk.is_promised() {
                 table.key_chunks.push_back(Arc::clone(&chunk));
             }
-            for (offset, record) in chunk.records.iter().enumerate() {
-                if table.find(record.name).is_some() {
+            let records = chunk.records.read();
+            for (offset, record) in records.iter().enumerate() {
+                if table.is_repeated(record.name(), chunk.number, &records[..offset]) {
                     return Err(chunk.number);
                 }
-                table.add_to_index(position(&chunk, offset));
+                table.add_to_index(record.name(), chunk.number);
             }
             for offset in 0..chunk.writes.len() {
                 table.add_to_twins(position(&chunk, offset));
@@ -129,6 +129,17 @@ impl IdTable {
             }
         }
         Ok(table)
+    }
+
+    /// Returns whether `name` is in a chunk before `number`, or among the `earlier` records of that
+    /// chunk. The chunk itself has the name in any case, so [`IdTable::find`] cannot tell.
+    fn is_repeated(&self, name: Fingerprint, number: u64, earlier: &[IdRecord]) -> bool {
+        self.index.candidates(name).any(|candidate| {
+            if candidate == number {
+                return earlier.iter().any(|record| record.name() == name);
+            }
+            self.find_in(candidate, name).is_some()
+        })
     }
 
     pub(super) fn chunks(&self) -> impl Iterator<Item = &Arc<IdChunk>> {
@@ -157,6 +168,10 @@ impl IdTable {
         self.len
     }
 
+    pub(super) fn writes(&self) -> u64 {
+        self.writes
+    }
+
     pub(super) fn get(&self, name: &Name) -> Option<IdRecord> {
         // A ledger without ids need not hash anything.
         if self.chunks.is_empty() {
@@ -166,10 +181,14 @@ impl IdTable {
     }
 
     fn find(&self, name: Fingerprint) -> Option<IdRecord> {
-        let at = self
-            .index
-            .find(name, |at| record_at(&self.chunks, at).name)?;
-        Some(*record_at(&self.chunks, at))
+        let mut candidates = self.index.candidates(name);
+        candidates.find_map(|number| self.find_in(number, name))
+    }
+
+    fn find_in(&self, number: u64, name: Fingerprint) -> Option<IdRecord> {
+        let index = number.checked_sub(self.chunks.front()?.number)?;
+        let records = self.chunks.get(index as usize)?.records.read();
+        records.iter().find(|record| record.name() == name).copied()
     }
 
     /// Returns the newest chunk in which another key has the name and the operation of `write`.
@@ -180,19 +199,34 @@ impl IdTable {
 
     fn add_to_twins(&mut self, at: Position) {
         self.twins.insert(at, |at| write_at(&self.chunks, at));
+        self.writes += 1;
     }
 
-    fn add_to_index(&mut self, at: Position) {
-        self.index.insert(at, |at| record_at(&self.chunks, at).name);
+    fn add_to_index(&mut self, name: Fingerprint, number: u64) {
+        self.index.insert(name, number, self.chunks.len());
         self.len += 1;
     }
 
+    /// Keeps the records of all full chunks in `file`, now and from now on.
+    pub(super) fn use_file(&mut self, file: Arc<dyn IdFile>) {
+        for chunk in &mut self.chunks {
+            Arc::make_mut(chunk).move_to(&*file);
+        }
+        self.file = Some(file);
+    }
+
+    pub(super) fn file(&self) -> Option<Arc<dyn IdFile>> {
+        self.file.clone()
+    }
+
     /// Adds the records of a block with the time `now_us`. A name that is already present keeps its
-    /// first record, which happens if a retry executes again before format 4.
+    /// first record, which happens if a retry executes again before format 4. With `merges_writes`,
+    /// a chunk gets no named write that it already has.
     pub(super) fn append(
         &mut self,
         records: impl Iterator<Item = NewId>,
         now_us: u64,
+        merges_writes: bool,
         changes: &mut Vec<IdChange>,
     ) {
         let mut first_changed = None;
@@ -202,7 +236,7 @@ impl IdTable {
             write,
         } in records
         {
-            if self.find(record.name).is_some() {
+            if self.find(record.name()).is_some() {
                 continue;
             }
 
@@ -218,19 +252,22 @@ impl IdTable {
             let last = self.chunks.len() - 1;
             first_changed.get_or_insert(last);
             let chunk = Arc::make_mut(&mut self.chunks[last]);
-            let at = position(chunk, chunk.records.len());
+            let number = chunk.number;
+            let write = write.filter(|write| !merges_writes || !chunk.writes.contains(write));
             let write_position = position(chunk, chunk.writes.len());
             chunk.records.push(record);
             chunk.writes.extend(write);
             if chunk.records.len() == CHUNK_RECORDS {
-                chunk.records.shrink_to_fit();
                 chunk.writes.shrink_to_fit();
+                if let Some(file) = &self.file {
+                    chunk.move_to(&**file);
+                }
             }
             chunk.last_us = now_us;
 
             *chunk.accounts.entry(account).or_default() += 1;
             *self.accounts.entry(account).or_default() += 1;
-            self.add_to_index(at);
+            self.add_to_index(record.name(), number);
             if write.is_some() {
                 self.add_to_twins(write_position);
             }
@@ -296,13 +333,22 @@ impl IdTable {
         }
     }
 
-    /// Forgets the chunks that became due below `height`.
-    pub(super) fn drop_due_before(&mut self, height: Height, changes: &mut Vec<IdChange>) {
+    /// Forgets the chunks that became due below `height`, as long as `retained` records remain.
+    pub(super) fn drop_due_before(
+        &mut self,
+        height: Height,
+        retained: u64,
+        changes: &mut Vec<IdChange>,
+    ) {
         let is_over = |chunk: &Arc<IdChunk>| chunk.due.is_some_and(|due| due < height);
         for _ in 0..CHUNKS_PER_BLOCK {
             let Some(chunk) = self.chunks.front().cloned().filter(is_over) else {
                 return;
             };
+            if self.len - (chunk.records.len() as u64) < retained {
+                return;
+            }
+
             for offset in 0..chunk.writes.len() {
                 let oldest = position(&chunk, offset);
                 self.twins.remove(oldest, |at| write_at(&self.chunks, at));
@@ -314,9 +360,8 @@ impl IdTable {
                 assert_eq!(step, 1, "chunks must have consecutive numbers");
             }
 
-            for (offset, record) in chunk.records.iter().enumerate() {
-                self.index.remove(position(&chunk, offset), record.name);
-            }
+            self.index.forget_below(chunk.number.saturating_add(1));
+            self.writes -= chunk.writes.len() as u64;
             self.len -= chunk.records.len() as u64;
             changes.push(IdChange {
                 scope: self.scope,
@@ -325,8 +370,11 @@ impl IdTable {
             });
 
             if self.chunks.is_empty() {
-                // This frees the index, which does not shrink by itself.
-                *self = Self::new(self.scope);
+                // The next chunk gets the number 0 again, so the indexes must start afresh.
+                *self = Self {
+                    file: self.file.take(),
+                    ..Self::new(self.scope)
+                };
             }
         }
     }

@@ -10,6 +10,10 @@
 //! is one block earlier. The sequence number and the operation stay the same, so that clients of
 //! every release recognise the confirmed write as an attempt with that id.
 //!
+//! Named writes stay in memory. From format 7, a table that has many of them remembers only that a
+//! key has written, once in each chunk. Every write of the name's next key then has a twin, which
+//! costs its signer a confirmation but lets no retry through.
+//!
 //! Invariants:
 //! - Two keys of one name do not both succeed with one marked operation while it is promised.
 //!   Tested by `from_format_6_no_change_of_keys_lets_a_retry_execute_again`.
@@ -23,6 +27,7 @@ use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::is_own;
 
 use super::chunk::{IdChunk, NamedWrite};
+use super::room::small_limit;
 use super::{ReplacedKeys, grace_blocks, id_step_blocks, is_marked};
 use crate::ledger::Ledger;
 
@@ -79,7 +84,14 @@ impl Ledger {
     fn chunk_of_twin(&self, key: &PublicKey, transaction: &Transaction) -> Option<&IdChunk> {
         let owner = self.id_owner(key)?;
         let write = NamedWrite::new(&owner, key, &transaction.digest());
-        self.ids.agreed.chunk_of_twin(write)
+        let same = self.ids.agreed.chunk_of_twin(write);
+        if !self.rules_in_effect().has(Feature::ManyIds) {
+            return same;
+        }
+
+        let any = NamedWrite::of_any_operation(&owner, key);
+        let chunks = same.into_iter().chain(self.ids.agreed.chunk_of_twin(any));
+        chunks.max_by_key(|chunk| chunk.number)
     }
 
     /// Returns what is remembered under the name of `key` if `operation` succeeds with an id.
@@ -88,7 +100,12 @@ impl Ledger {
         key: &PublicKey,
         operation: &Digest,
     ) -> Option<NamedWrite> {
-        Some(NamedWrite::new(&self.id_owner(key)?, key, operation))
+        let owner = self.id_owner(key)?;
+        let is_crowded = self.ids.agreed.writes() >= small_limit(&self.parameters);
+        if is_crowded && self.rules_in_effect().has(Feature::ManyIds) {
+            return Some(NamedWrite::of_any_operation(&owner, key));
+        }
+        Some(NamedWrite::new(&owner, key, operation))
     }
 
     /// Returns whether `key` has become `signer` within the block that is beginning, so that its

@@ -93,7 +93,7 @@ impl Run {
 
     /// Sends new ids, slowly enough for the table of remembered transactions, until one is
     /// rejected. Returns how many executed.
-    fn flood(&mut self, who: u8, first: u64) -> u64 {
+    pub(super) fn flood(&mut self, who: u8, first: u64) -> u64 {
         let mut count = 0;
         loop {
             self.pass(0, 6);

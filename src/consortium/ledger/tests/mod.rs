@@ -3,6 +3,7 @@
 mod groups;
 mod ids;
 mod ids_of_names;
+mod many_ids;
 mod many_names;
 mod own;
 mod shares;

@@ -13,7 +13,7 @@ use super::*;
 const REFUSED: &str = "possible retry";
 
 impl Run {
-    fn confirm(&mut self, key: u8, id: u64, operation: &'static str) -> Applied {
+    pub(super) fn confirm(&mut self, key: u8, id: u64, operation: &'static str) -> Applied {
         let mut group = self.with_id(key, id, operation);
         group.transactions[0].expiry.0 += 4;
         self.apply(vec![group])

@@ -134,7 +134,13 @@ impl Storage for Opened<'_> {
 
         self.app = empty_application(self.ground);
         let segment = |leaf: &_| store.segment(leaf).ok_or_else(|| "it is missing".into());
-        let content = snapshot.restore(&genesis.chain(), self.supported, &mut *self.app, segment);
+        let content = snapshot.restore(
+            &genesis.chain(),
+            self.supported,
+            &mut *self.app,
+            None,
+            segment,
+        );
         let content = content.map_err(|error| {
             if matches!(error, UnreadableError::Unsupported(_)) {
                 BootError::Unsupported

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consortium_replica::Ledger;
-use consortium_replica::ledger::{IdChange, IdChunk, IdScope};
+use consortium_replica::ledger::{IdChange, IdChunk, IdFile, IdScope};
 use consortium_storage::{Batch, Range, Row, TableError, Tables};
 
 use super::application_entries::UNREAD;
@@ -51,11 +51,12 @@ pub(crate) fn put(batch: &mut Batch, mut changes: Vec<IdChange>) {
     }
 }
 
-/// Gives `ledger` its stored ids. The inner error says why the database is unusable. Stops if
-/// `should_continue` returns false.
+/// Gives `ledger` its stored ids, and `file` for their records. The inner error says why the
+/// database is unusable. Stops if `should_continue` returns false.
 pub fn load(
     tables: &dyn Tables,
     mut ledger: Ledger,
+    file: Arc<dyn IdFile>,
     should_continue: &dyn Fn() -> bool,
 ) -> Result<Result<Ledger, String>, TableError> {
     for scope in [IdScope::Agreed, IdScope::Local] {
@@ -66,9 +67,10 @@ pub fn load(
             }
 
             for (_, row) in page? {
-                let Some(chunk) = IdChunk::from_bytes(&row) else {
+                let Some(mut chunk) = IdChunk::from_bytes(&row) else {
                     return Ok(Err("a stored chunk of ids is malformed".into()));
                 };
+                chunk.move_to(&*file);
                 chunks.push(Arc::new(chunk));
             }
         }
@@ -79,5 +81,5 @@ pub fn load(
         };
     }
 
-    Ok(Ok(ledger))
+    Ok(Ok(ledger.with_id_file(file)))
 }

@@ -8,6 +8,7 @@ pub mod application_entries;
 pub mod audit_notes;
 pub(super) mod disk_usage;
 pub mod evictor;
+pub mod id_file;
 pub mod ids;
 pub mod index;
 pub mod long_results;

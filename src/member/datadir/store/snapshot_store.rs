@@ -28,7 +28,7 @@ use consortium_checkpoint::{LEAF_BYTES, Leaf, Manifest, Section};
 use consortium_committee::{Height, Taken, ViewId};
 use consortium_crypto::Digest;
 use consortium_host::snapshots::{Catalog, Proof, Stock, StoredSnapshot, UnreadableError};
-use consortium_replica::ledger::Name;
+use consortium_replica::ledger::{IdFile, Name};
 use consortium_replica::snapshot::{Content, CutError, Segment, Whole};
 use consortium_replica::{Block, Executed};
 use consortium_storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
@@ -350,10 +350,11 @@ impl SnapshotStore {
         snapshot: &StoredSnapshot,
         chain: &Digest,
         application: &mut dyn Application,
+        id_file: Arc<dyn IdFile>,
         should_continue: &dyn Fn(u64) -> bool,
     ) -> Result<Content, UnreadableError> {
         let supported = consortium_application::newest_rules(application);
-        snapshot.restore(chain, supported, application, |leaf| {
+        snapshot.restore(chain, supported, application, Some(id_file), |leaf| {
             if should_continue(leaf.bytes.into()) {
                 self.segment(leaf)
             } else {

@@ -20,7 +20,7 @@ use consortium_blocks::{Header, LedgerRules};
 use consortium_checkpoint::{Leaf, Manifest, Section};
 use consortium_committee::{Certificate, Height, Taken};
 use consortium_crypto::Digest;
-use consortium_replica::ledger::Unsupported;
+use consortium_replica::ledger::{IdFile, Unsupported};
 use consortium_replica::snapshot::{Content, ReadError, Reader};
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,8 @@ pub enum UnreadableError {
 impl StoredSnapshot {
     /// Restores the application's part of the snapshot into `application`, and returns the ledger's
     /// part. The callback `segment` reads a segment, or returns the reason why the read failed.
-    /// `supported` gives the newest rules that this program can execute.
+    /// `supported` gives the newest rules that this program can execute, and `id_file` takes the
+    /// records of ids.
     ///
     /// # Errors
     ///
@@ -99,6 +100,7 @@ impl StoredSnapshot {
         chain: &Digest,
         supported: LedgerRules,
         application: &mut dyn Application,
+        id_file: Option<Arc<dyn IdFile>>,
         segment: impl Fn(&Leaf) -> Result<Bytes, String>,
     ) -> Result<Content, UnreadableError> {
         let height = self.taken.height;
@@ -112,7 +114,7 @@ impl StoredSnapshot {
         };
 
         let own = leaves.partition_point(|leaf| leaf.section != Section::Application);
-        let mut reader = Reader::default();
+        let mut reader = Reader::new(id_file);
         let head = leaves.partition_point(|leaf| leaf.section == Section::Ledger);
         for index in 0..head {
             reader.take(Section::Ledger, &read(index)?)?;

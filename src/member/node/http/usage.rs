@@ -99,15 +99,16 @@ pub(super) fn usage(parts: &Parts) -> Usage {
 /// Describes the table of ids, which exists from format 4. Ids expire, so there is no forecast.
 fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
     let (_, register) = parts.shared_status.register();
-    if !register.rules_in_effect().has(Feature::LastingIds) {
+    let rules = register.rules_in_effect();
+    if !rules.has(Feature::LastingIds) {
         return None;
     }
 
     let members = register.voters_names();
     let parameters = &parts.who.genesis.parameters;
-    let shares = id_shares(parameters, &register.shares());
+    let shares = id_shares(parameters, rules, &register.shares());
     let resource = Resource::Transactions;
-    let limit = ids_limit(parameters);
+    let limit = ids_limit(parameters, rules);
     let division = Some(Division::new(limit, &members).voted(&shares, resource));
     let names = members.iter().map(|name| &**name).chain([UNNAMED]);
     let used = parts.shared_status.ids();

@@ -20,12 +20,14 @@ use consortium_crypto::SecretKey;
 use consortium_datadir::error::{NodeError, ReplayError, unsupported};
 use consortium_datadir::predecessor_state::PredecessorState;
 use consortium_datadir::store::evictor::Evictor;
+use consortium_datadir::store::id_file;
 use consortium_datadir::store::index::{Index, IndexError};
 use consortium_datadir::store::page_store::{CacheOptions, PageStore, with_small_cache};
 use consortium_datadir::store::snapshot_store::SnapshotStore;
 use consortium_datadir::store::table_writer::{Files, TableWriter};
 use consortium_host::recovery::{self, Database, LogScan, Replay, Storage};
 use consortium_host::snapshots::UnreadableError;
+use consortium_replica::ledger::IdFile;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Ledger, Restored};
 use consortium_storage::{
@@ -68,6 +70,10 @@ impl Opening<'_> {
         let name = self.genesis.parameters.application_name();
         let reason = format!("this build of '{name}' does not suit the ledger's state: {error}");
         NodeError::Program { reason }
+    }
+
+    fn id_file(&self) -> Arc<dyn IdFile> {
+        id_file::temporary(self.store.dir())
     }
 
     fn page_store(&self, pages: PageFile) -> Arc<PageStore> {

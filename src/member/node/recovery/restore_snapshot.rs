@@ -5,6 +5,7 @@
 //! interrupted restore leaves a database that counts as empty, and is simply repeated.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use consortium_application::Application;
 use consortium_blocks::codec;
@@ -83,11 +84,19 @@ pub(crate) fn restore_snapshot(
         opening.progress.restored(bytes);
         !opening.progress.is_ended()
     };
-    let content = snapshot_store.restore(held, &chain, &mut *application, &should_continue);
+    let id_file = opening.id_file();
+    let content = snapshot_store.restore(
+        held,
+        &chain,
+        &mut *application,
+        Arc::clone(&id_file),
+        &should_continue,
+    );
     waited_for(opening)?;
     let content = content?;
 
     let (ledger, _) = ledger(opening, content.clone())?;
+    let ledger = ledger.with_id_file(id_file);
     let tip = ledger.tip();
     if let Some(root) = tip.state {
         application.retain(tip.height.0, &root);

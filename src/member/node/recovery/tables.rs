@@ -84,7 +84,7 @@ fn open_engine(opening: &Opening<'_>, dir: &Path) -> Result<Arc<dyn Tables>, Tab
 /// later, unless a snapshot replaces them.
 pub(super) fn fresh(opening: &Opening<'_>, pages: Option<PageFile>) -> Start {
     let application = opening.application(pages.as_ref());
-    let mut ledger = Ledger::genesis(opening.genesis);
+    let mut ledger = Ledger::genesis(opening.genesis).with_id_file(opening.id_file());
     if let Some(carried) = opening.carried {
         ledger = carried.pass_to(ledger);
     }
@@ -152,7 +152,7 @@ fn load(
         Err(error) => return Ok(Err(Damaged(error.to_string()))),
     };
 
-    let ledger = match ids::load(tables, ledger, &should_continue)? {
+    let ledger = match ids::load(tables, ledger, opening.id_file(), &should_continue)? {
         Ok(ledger) => ledger,
         Err(why) => return Ok(Err(Damaged(why))),
     };

@@ -12,6 +12,7 @@ use consortium_blocks::{Group, Header};
 use consortium_checkpoint::Leaf;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::id_file;
 use consortium_host::execute;
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_replica::ledger::{ExternalMemory, IdScope, Unsupported};
@@ -52,6 +53,7 @@ impl Replay {
     }
 
     fn at(context: &Context, mut ledger: Ledger, application: Box<dyn Application>) -> Self {
+        ledger = ledger.with_id_file(id_file::scratch());
         if let Some(carried) = context.carried() {
             ledger = carried.pass_to(ledger);
         }
@@ -124,6 +126,7 @@ impl Replay {
             &chain,
             newest_rules(&*application),
             &mut *application,
+            Some(id_file::scratch()),
             segment,
         );
         if let Err(UnreadableError::Unsupported(why)) = content {

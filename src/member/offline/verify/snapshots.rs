@@ -9,6 +9,7 @@ use consortium_application::RestoreError;
 use consortium_blocks::ViewChain;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_datadir::store::id_file;
 use consortium_datadir::store::snapshot_store::{SNAPSHOTS, SnapshotStore};
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_storage::Store;
@@ -220,7 +221,9 @@ impl Attempt {
     ) {
         let mut application = context.application();
         let chain = context.genesis.chain();
-        if let Err(error) = snapshot_store.restore(held, &chain, &mut *application, &|_| true) {
+        let ids = id_file::scratch();
+        if let Err(error) = snapshot_store.restore(held, &chain, &mut *application, ids, &|_| true)
+        {
             let segment = match &error {
                 UnreadableError::Segment { index, .. } => u32::try_from(*index).ok(),
                 UnreadableError::Ledger(_) | UnreadableError::Application(_) => None,
