@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::forgetting::holding;
+use crate::forgetting::{holding, lose};
 use crate::support::{Dev, Place, assert_messages, code, err, with_changed};
 
 fn words(line: &str) -> Vec<&str> {
@@ -298,14 +298,8 @@ fn closed_values_can_be_decrypted_and_erased() {
         run(&format!("submit put p/{name} {name}-Example"));
     }
     run("forget p/Ada --as member-0");
-    let never_uploaded =
-        json!({"put": {"key": "p/Eve", "value": format!("forgettable:{:064}", 0)}});
-    assert_eq!(
-        place
-            .post("ledger/member-0", &json!({"operation": never_uploaded}))
-            .0,
-        200
-    );
+    run("submit put p/Eve Eve-Example");
+    lose(&place.path("ledger"), b"Eve-Example", 2);
     let close = "space close p/ --archive books";
     ends(
         place,

@@ -9,7 +9,7 @@ use crate::client::liar::Liar;
 use crate::forgetting::holding;
 use crate::import::Ledger;
 use crate::stores::Store;
-use crate::support::{Running, code, err, with_changed};
+use crate::support::{code, err, with_changed};
 
 const TEXT: &str = "Bob buys 40 chairs";
 /// The output of `printf 'Bob buys 40 chairs' | sha256sum`.
@@ -602,17 +602,15 @@ fn an_interrupted_write_is_finished_by_repeating_it(ledger: &Ledger, log: &str) 
     let put = r#"submit put invoices/3 {"seller":"alice","buyer":"bob"} --id third"#;
     let put = format!("{put} --attach scan=log --store files --as alice");
 
-    // The first attempt executes, but cannot deliver the erasable field before it is killed.
+    // The first attempt stores the document, but cannot upload the erasable field.
     let member = format!("http://{}", place.api_address("ledger/alice"));
     let losing = Liar::asking(&member, "/v1/forgettable", "/v1/unknown");
     let first = format!(
         "{put} --dir ledger --genesis ledger/genesis.json --api {} --no-discovery",
         losing.url()
     );
-    let mut first = place.program(&Vec::from_iter(first.split(' ')));
-    let first = Running(first.spawn().expect("it starts"));
-    place.until("the record", || succeeds("get invoices/3"));
-    drop(first);
+    assert_ne!(code(&place.run(&Vec::from_iter(first.split(' ')))), 0);
+    assert_eq!(succeeds("get invoices/3"), None);
 
     ledger.done(&put);
     let get = "file get invoices/3 --store files --out resumed --as bob";

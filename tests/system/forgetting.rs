@@ -6,18 +6,19 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::client::liar::Liar;
 use crate::rotating::Ledger;
 use crate::stores::Store;
 use crate::support::{Dev, Place, assert_error, code, err, with_changed};
-use consortium::api::Wait;
+use consortium::api::{ProblemCode, Wait};
 use consortium::application::kv::Operation;
-use consortium::application::records::{digest_in, stand_in};
+use consortium::application::records::{stand_in, with_size_class};
 use consortium::blocks::Genesis;
-use consortium::client::entries::{Content, Error};
-use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
+use consortium::client::{Api, AskError, Client, ClientError, HttpTransport, Options, TrustRoot};
 use consortium_datadir::keys;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const SECRET: &str = "Ada Lovelace, 12 St James's Square";
 const OWNER: [&str; 4] = ["--dir", "ledger/member-0", "--as", "member-0"];
@@ -33,6 +34,19 @@ pub(crate) fn holding(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
             let found = memchr::memmem::find(&fs::read(path).unwrap_or_default(), bytes);
             found.map(|_| path.to_owned()).into_iter().collect()
         }
+    }
+}
+
+/// Waits until `count` members below `ledger` have stored the value with `bytes`, and removes it.
+pub(crate) fn lose(ledger: &Path, bytes: &[u8], count: usize) {
+    let is_stored = |file: &PathBuf| file.to_string_lossy().contains("data/forgettable/");
+    let files = consortium_testing::until("the value at every member", || {
+        let files = holding(ledger, bytes);
+        let is_complete = |file: &PathBuf| is_stored(file) && !file.ends_with("work.tmp");
+        (files.len() == count && files.iter().all(is_complete)).then_some(files)
+    });
+    for file in files {
+        fs::remove_file(file).expect("a value's file");
     }
 }
 
@@ -230,7 +244,10 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     let put = json!({"operation": {"put": {"key": "people/5", "value": "hush-10"}}});
     let (status, answer) = place.post("ledger/member-0", &put);
     assert_eq!(status, 422, "{answer}");
-    let is_a_value = |file: &PathBuf| file.to_string_lossy().contains("data/forgettable/");
+    let is_a_value = |file: &PathBuf| {
+        let path = file.to_string_lossy();
+        path.contains("data/forgettable/") || path.contains("data/uploads/")
+    };
     for below in ["ledger", "home"] {
         let files = holding(&place.path(below), b"hush-");
         assert!(files.iter().all(is_a_value), "{files:?}");
@@ -241,96 +258,167 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     });
 }
 
-#[test]
-fn a_program_completes_an_interrupted_write_by_repeating_it() {
-    let ledger = start(4);
-    let place = &ledger.place;
-    create(place, "deeds/", &["--once"]);
-    let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
-    let genesis = Genesis::from_json(&genesis).expect("a document");
-    let urls: Vec<String> = ledger.apis().split(',').map(str::to_owned).collect();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let _inside = runtime.enter();
-    let client = Client::new(
-        Arc::new(HttpTransport(
-            urls.iter().flat_map(|it| Api::new(it)).collect(),
-        )),
-        TrustRoot::of(&genesis).expect("a valid genesis file"),
-        &genesis.parameters,
-        keys::identity(&place.path("ledger/member-0")).expect("a key"),
-        Options::default(),
-    );
-    let (keystore, all) = (Keystore::at(place.path("ids")), place.path("ledger"));
-    let lose = |bytes: &[u8]| {
-        place.until("all hold it", || {
-            (holding(&all, bytes).len() == 4).then_some(())
-        });
-        for file in holding(&all, bytes) {
-            fs::remove_file(file).expect("as if it had never come");
-        }
-    };
-    let entries = client.entries().with_keystore(keystore);
-    let put = || {
-        entries
-            .write("people/1", b"\0hush")
-            .with_id("id")
-            .into_future()
-    };
-
-    // Programs run their writes on tasks of their own.
-    let first = runtime.block_on(runtime.spawn(put())).expect("a task");
-    runtime.block_on(async {
-        let read = async |key: &str| entries.read(key).await.expect("an entry").content;
-        lose(b"\0hush");
-        let lost = entries.read("people/1").await;
-        assert!(!lost.is_ok_and(|entry| entry.value().is_ok()));
-        assert_eq!(put().await.expect("put").height, first.expect("put").height);
-        assert_eq!(read("people/1").await, Content::Value("\0hush".into()));
-
-        let once = async || entries.write("deeds/1", "hush-deed").await;
-        let is_rejected = |result| matches!(result, Err(Error::Rejected { .. }));
-        once().await.expect("the first write");
-        lose(b"hush-deed");
-        assert!(is_rejected(once().await));
-        assert_eq!(read("deeds/1").await, Content::Value("hush-deed".into()));
-        entries.forget("deeds/1").await.expect("an erasure");
-        assert!(is_rejected(once().await));
-        assert_eq!(read("deeds/1").await, Content::Forgotten);
-        assert_eq!(read("deeds/2").await, Content::Absent);
-        by_http(&client, &urls[0]).await;
-    });
-    // The client reached one member alone.
-    gives(place, "ledger/member-3", "people/9", "by hand");
+/// A program in another language, which salts and uploads its values itself.
+struct ByHand {
+    runtime: tokio::runtime::Runtime,
+    urls: Vec<String>,
+    /// It reaches only the first member.
+    client: Client,
 }
 
-/// What a program in another language does, and what it is told when it goes wrong.
-async fn by_http(client: &Client, member: &str) {
-    let http = reqwest::Client::builder().no_proxy().build().expect("HTTP");
-    let (key, salt, value) = (b"people/9", [7; 32], b"by hand");
-    let (url, held) = (
-        format!("{member}/v1/forgettable?key=people/9"),
-        stand_in(key, &salt, value),
-    );
-    let put = async |body: Vec<u8>| {
-        let request = http.put(&url).body(body);
-        let sent = request.header("content-type", "application/octet-stream");
-        sent.send().await.expect("an answer").status().as_u16()
+const SALT: [u8; 32] = [7; 32];
+
+impl ByHand {
+    fn of(ledger: &Ledger) -> Self {
+        let place = &ledger.place;
+        let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
+        let genesis = Genesis::from_json(&genesis).expect("a document");
+        let urls: Vec<String> = ledger.apis().split(',').map(str::to_owned).collect();
+
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let inside = runtime.enter();
+        let client = Client::new(
+            Arc::new(HttpTransport(vec![Api::new(&urls[0]).expect("an address")])),
+            TrustRoot::of(&genesis).expect("a valid genesis file"),
+            &genesis.parameters,
+            keys::identity(&place.path("ledger/member-0")).expect("a key"),
+            Options::default(),
+        );
+        drop(inside);
+        Self {
+            runtime,
+            urls,
+            client,
+        }
+    }
+
+    fn upload(&self, member: usize, key: &str, value: &str) -> Result<(), AskError> {
+        let path = format!("/v1/forgettable?key={key}&signer={}", self.client.public());
+        let body = [&SALT[..], value.as_bytes()].concat().into();
+        self.runtime.block_on(async {
+            let api = Api::new(&self.urls[member]).expect("an address");
+            api.put(&path, body, Duration::from_secs(30)).await
+        })
+    }
+
+    /// Puts the stand-in of `value` with the size class for `declared_bytes`, and returns the code.
+    fn write(&self, key: &str, value: &str, declared_bytes: usize) -> Result<u16, ClientError> {
+        let key = key.as_bytes();
+        let value = &stand_in(key, &SALT, value.as_bytes());
+        let put = Operation::Put { key, value }.to_bytes().expect("short");
+        let put = with_size_class(&put, declared_bytes).expect("a class");
+
+        let submitted = self.client.submit(put.into(), Wait::Durable);
+        let submitted = self.runtime.block_on(submitted)?;
+        Ok(submitted.result.expect("it has executed").code)
+    }
+}
+
+#[test]
+fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
+    let mut ledger = start(4);
+    create(&ledger.place, "deeds/", &["--once"]);
+    let program = ByHand::of(&ledger);
+    let copies = |ledger: &Ledger, value: &str| {
+        holding(&ledger.place.path("ledger"), value.as_bytes()).len()
     };
-    let body = [&salt[..], value].concat();
-    assert_eq!(put(body.clone()).await, 404);
-    assert_eq!(put(vec![7; 31]).await, 400);
-    let operation = Operation::Put { key, value: &held }.to_bytes();
-    let submitted = client.submit(operation.expect("short").into(), Wait::Durable);
-    submitted.await.expect("durable");
-    let taken = async { while put(body.clone()).await != 200 {} };
-    let limit = std::time::Duration::from_secs(30);
-    tokio::time::timeout(limit, taken).await.expect("taken");
-    assert_eq!(put([&salt[..], b"other"].concat()).await, 404);
-    let digest = digest_in(&held).expect("a stand-in");
-    let answer = http.get(format!("{url}&digest={digest}")).send().await;
-    let answer: Value = answer.expect("an answer").json().await.expect("JSON");
-    let want = json!({"salt": hex::encode(salt), "value": "by hand", "encoding": "utf8"});
-    assert_eq!(answer, want);
+    let is_refused = |key, value, code| {
+        let outcome = program.write(key, value, 1);
+        outcome.is_err_and(|error| error.has_code(code))
+    };
+
+    // Nobody has the value, and then one member's word is not enough.
+    assert!(is_refused("deeds/1", "hush-a", ProblemCode::ValueMissing));
+    program.upload(3, "deeds/1", "hush-a").expect("an upload");
+    assert!(is_refused("deeds/1", "hush-a", ProblemCode::ValueMissing));
+    refused(
+        &ledger.place,
+        &["get", "deeds/1", "--dir", "ledger/member-0"],
+        "absent",
+    );
+
+    let long = "x".repeat(5000);
+    program.upload(0, "deeds/2", &long).expect("an upload");
+    assert!(is_refused("deeds/2", &long, ProblemCode::Invalid));
+
+    // An upload outlasts a restart, and its member passes it on although another one is down.
+    program.upload(0, "people/1", "hush-b").expect("an upload");
+    ledger.stop("ledger/member-0").kill();
+    let restarted = ledger.place.start("ledger/member-0");
+    ledger.running.push(("ledger/member-0".into(), restarted));
+    create(&ledger.place, "notes/", &[]);
+    ledger.stop("ledger/member-2").kill();
+    assert_eq!(program.write("people/1", "hush-b", 1), Ok(0));
+    let restarted = ledger.place.start("ledger/member-2");
+    ledger.running.push(("ledger/member-2".into(), restarted));
+    gives(&ledger.place, "ledger/member-2", "people/1", "hush-b");
+
+    // The value of a rejected write does not stay.
+    program.upload(0, "deeds/1", "hush-a").expect("an upload");
+    assert_eq!(program.write("deeds/1", "hush-a", 1), Ok(0));
+    for member in 0..4 {
+        program
+            .upload(member, "deeds/1", "hush-c")
+            .expect("an upload");
+    }
+    assert_eq!(copies(&ledger, "hush-c"), 4);
+    assert!(
+        program
+            .write("deeds/1", "hush-c", 1)
+            .is_ok_and(|code| code != 0)
+    );
+    let place = &ledger.place;
+    place.until("no rejected value", || {
+        (copies(&ledger, "hush-c") == 0).then_some(())
+    });
+
+    // An erasure reaches an abandoned upload, and an erased value is not stored again.
+    program.upload(0, "people/1", "hush-d").expect("an upload");
+    place.done(&[&["forget", "people/1"], &OWNER[..]].concat());
+    place.until("erasure", || {
+        (copies(&ledger, "hush-b") + copies(&ledger, "hush-d") == 0).then_some(())
+    });
+    let again = program.upload(0, "people/1", "hush-b");
+    assert!(again.is_err_and(|error| error.has_code(ProblemCode::Forgotten)));
+    assert_eq!(copies(&ledger, "hush-b"), 0);
+}
+
+#[test]
+fn a_member_without_uploads_gets_the_value_after_its_transaction() {
+    let place = &Place::new();
+    let _dev = Dev::with_members(place, 1, &["--format", "6"]);
+    let rulebook = "edition = 2\n[spaces.people]\nowner = \"member-0\"\nforgettable = true\n";
+    fs::write(place.path("rulebook.toml"), rulebook).expect("written");
+    place.done(&[&["rulebook", "propose", "rulebook.toml"], &OWNER[..]].concat());
+
+    // Like release 0.6.0, this route answers a POST with `unknown_method`.
+    let member = format!("http://{}", place.api_address("ledger/member-0"));
+    let older = Liar::asking(&member, "/v1/forgettable?signer", "/v1/status?signer");
+    let url = older.url();
+    let through = ["--genesis", "ledger/genesis.json", "--api", &url];
+    let put = ["submit", "put", "people/1", SECRET, "--no-discovery"];
+    place.done(&[&put[..], &through, &OWNER].concat());
+    gives(place, "ledger/member-0", "people/1", SECRET);
+}
+
+#[test]
+fn a_lost_value_fails_its_reads_and_the_members_check() {
+    let ledger = start(2);
+    let place = &ledger.place;
+    ledger.done(&["submit", "put", "people/1", SECRET]);
+    lose(&place.path("ledger"), SECRET.as_bytes(), 2);
+
+    let get = ["get", "people/1", "--dir", "ledger/member-0"];
+    refused(place, &get, "value_unavailable");
+    let warns = || {
+        let output = place.run(&["status", "--check", "--dir", "ledger/member-0"]);
+        let said = String::from_utf8_lossy(&output.stdout).into_owned() + &err(&output);
+        code(&output) != 0 && said.contains("forgettable values that it should hold")
+    };
+    place.until("a warning", || warns().then_some(()));
+
+    place.done(&[&["forget", "people/1"], &OWNER[..]].concat());
+    place.until("no warning", || (!warns()).then_some(()));
 }
 
 #[test]

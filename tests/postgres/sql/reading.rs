@@ -217,6 +217,12 @@ fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
     };
     rig.cli("space create p/ --writers bob --forgettable");
     rig.cli("space create _private/bob/e/ --writers bob --readers bob --forgettable --hide-keys");
+
+    // A value that is lost must not hold up the others. Reading it has moved it to its key.
+    rig.cli("submit put p/lost 0");
+    rig.cli("get p/lost");
+    std::fs::remove_dir_all(rig.path("bob/data/forgettable")).expect("the member's values");
+
     let options = ["--spaces=p/,_private/bob/e/", "--history", "--forgettable"];
     rig.apply(&options);
     rig.shows(
@@ -229,11 +235,6 @@ fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
             rig.cli(&line.replace('%', prefix));
         }
     };
-    // A value that never arrives must not hold up the others.
-    rig.cli(&format!(
-        "submit put p/never forgettable:{}",
-        "0".repeat(64)
-    ));
     for_both(
         &rig,
         &[

@@ -17,6 +17,7 @@ fn example(path: &str, method: &str) -> String {
         ("/v1/kv" | "/v1/record" | "/v1/history", _) | ("/v1/forgettable", "PUT") => {
             "?key=a/1".into()
         }
+        ("/v1/forgettable", "POST") => String::new(),
         ("/v1/forgettable", _) => format!("?key=a/1&digest={}", "00".repeat(32)),
         ("/v1/proofs", _) => format!("?keys={}", hex::encode("a/1")),
         ("/v1/queries", _) => "?queries=00".into(),

@@ -319,7 +319,7 @@ async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
     assert!(!erased.is_key_unchecked);
     until_forgotten(&entries, ERASABLE).await;
 
-    // The members reject the upload of an erased value, so the retry must not insist on it.
+    // The retry must not bring the erased value back.
     let retry = entries.write(ERASABLE, "open").with_id(ERASABLE);
     retry.await.expect("it has executed");
     assert_eq!(content(&entries, ERASABLE).await, Content::Forgotten);

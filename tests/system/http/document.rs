@@ -18,6 +18,7 @@ use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::forgetting::lose;
 
 const ADDRESS: &str = "https://door/openapi.json";
 
@@ -480,7 +481,7 @@ fn pages(place: &Place, door: &mut Door) {
     assert_eq!(door.get("/v1/list", &[], "?at=1000000")["code"], "invalid");
 }
 
-/// A forgettable value before its stand-in is put, before it is given, then, and once it is gone.
+/// A forgettable value before it has a space, as an upload, written, lost and erased.
 fn forgettable(place: &Place, door: &mut Door) {
     let path = "/v1/forgettable";
     let put = |door: &mut Door, media: &str, body: &[u8]| {
@@ -515,13 +516,30 @@ fn forgettable(place: &Place, door: &mut Door) {
         "--forgettable",
     ]);
     let value = str::from_utf8(&stand_in).expect("text");
-    door.operation("stand-in", &json!({"put": {"key": "f/1", "value": value}}));
+    let write = json!({"put": {"key": "f/1", "value": value}});
+    let told = door.operation("too-early", &write);
+    assert_eq!(told["code"], "value_missing");
+
+    let post = |door: &mut Door| {
+        let request = door.client.post(format!("{}{path}", door.base));
+        let one = [&[3, 0, 1, 0, 0, 0][..], b"f/1", &body].concat();
+        let request = request.header("content-type", octets).body(one);
+        door.ask(path, "post", request)
+    };
+    assert_eq!(post(door)["digests"], json!([digest]));
+    assert_eq!(door.get(path, &[], &query)["code"], "absent");
+    door.operation("stand-in", &write);
+    assert_eq!(door.get(path, &[], &query)["value"], "07");
+
+    let file = [&b"f/1"[..], &body].concat();
+    lose(&place.path("ledger"), &file, two_or_more());
     until(door, "not_found");
     assert_eq!(put(door, octets, &body)["digest"], digest.to_string());
     assert_eq!(door.get(path, &[], &query)["value"], "07");
     verb(&["forget", "f/1"]);
     until(door, "forgotten");
     assert_eq!(put(door, octets, &body)["code"], "forgotten");
+    assert_eq!(post(door)["digests"], json!([null]));
 }
 
 /// Every read of a closed key, and the record of its closing.

@@ -12,8 +12,9 @@ use consortium_application::{Application, Block, QueryError, Reader, Signer, Sig
 use consortium_blocks::LedgerRules;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::forgettable::files::{ERASED_AT_ONCE, Files, Name, Place};
+use consortium_datadir::forgettable::uploads::UploadFiles;
 use consortium_datadir::forgettable::{Journal, Salted};
-use consortium_node::forgettable::{Found, Holdings, ReleaseScan, Watch};
+use consortium_node::forgettable::{Found, Holdings, ReleaseScan, Uploader, Watch};
 use consortium_records::closed::Source;
 use consortium_records::{Keep, Operation, Records, Rules, Who, stand_in, with_size_class};
 
@@ -469,4 +470,42 @@ fn a_key_with_many_values_is_erased_in_turns() {
     member.settle();
     let floor = Name::Floor(ERASED_AT_ONCE as u64 + 2);
     assert_eq!(member.names("p/a"), [floor].into());
+}
+
+#[test]
+fn an_upload_is_readable_only_after_its_transaction() {
+    let mut member = Member::new(0);
+    let [value, plain] = ["p/a", "q/a"].map(|key| salted(key, 1));
+    let read = |holdings: &Holdings| {
+        let found = holdings.read_any(&value.key, &value.digest());
+        found.expect("a disk")
+    };
+    let uploads = UploadFiles::of(member.folder.path());
+    let waiting = || uploads.numbers().expect("a disk").len();
+
+    let both = [value.clone(), plain];
+    let uploader = Uploader::Caller("alice".into());
+    let stored = member.holdings.upload(&uploader, None, &both);
+    let expected = vec![Found::Held(()), Found::Absent];
+    assert_eq!(stored.expect("a disk"), Some(expected));
+    assert_eq!((read(&member.holdings), waiting()), (Found::Absent, 1));
+
+    // The member restarts before the transaction executes.
+    let state = Arc::clone(&member.state);
+    let newest = move || Arc::clone(&state.lock().expect("a state"));
+    let wanted = forgettable::of(&member.application).expect("it is registered");
+    let wanted = wanted.expect("it is offered");
+    let restarted = Holdings::new(wanted, member.files(), Box::new(newest));
+    restarted.load_uploads().expect("a disk");
+    while restarted.settle_next_upload().expect("a disk") {}
+    assert_eq!((read(&restarted), waiting()), (Found::Absent, 1));
+
+    member.put(&value);
+    assert_eq!(read(&restarted), Found::Held(value.clone()));
+    assert_eq!(waiting(), 0);
+
+    member.forget("p/a");
+    let stored = restarted.upload(&uploader, None, &both[..1]);
+    assert_eq!(stored.expect("a disk"), Some(vec![Found::Forgotten]));
+    assert_eq!(waiting(), 0);
 }

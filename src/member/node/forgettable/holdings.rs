@@ -153,10 +153,15 @@ impl Holdings {
 
         let found = self.checked(&place, number, *digest)?;
         if found.is_none() {
-            self.long_histories().remove(&place);
-            self.inbox.touch([key.clone()]);
+            self.check_again(key.clone());
         }
         Ok(found.map_or(Found::Lacking, Found::Held))
+    }
+
+    /// Has all versions of `key` checked, because one of them has turned out to lack its value.
+    pub(crate) fn check_again(&self, key: Bytes) {
+        self.long_histories().remove(&Place::of(&key));
+        self.inbox.touch([key]);
     }
 
     /// Returns whether a file exists for this version of `key`.

@@ -127,10 +127,16 @@ async fn confirm_one(
 
 /// Fetches a value that this member lacks from the committee. Returns false if nobody has it.
 pub(super) async fn fetch(parts: &Parts, key: Bytes, digest: Digest) -> Result<bool, Refusal> {
-    match &parts.forgettable {
-        Some(holdings) => ask(parts, holdings, Question::Want(digest, key)).await,
-        None => Ok(false),
+    let Some(holdings) = &parts.forgettable else {
+        return Ok(false);
+    };
+
+    let is_found = ask(parts, holdings, Question::Want(digest, key.clone())).await?;
+    if !is_found {
+        // The file may have vanished unnoticed, and the operator must then hear of it.
+        holdings.check_again(key);
     }
+    Ok(is_found)
 }
 
 /// Returns whether enough members have the value, or fails if too few of them answer.

@@ -1,7 +1,6 @@
 //! Writing and reading values that can be erased.
 
 use std::fs;
-use std::path::PathBuf;
 
 use consortium::application::kv;
 use consortium::application::records::{Operation, ReaderChange};
@@ -11,7 +10,7 @@ use crate::client::calls::{
     accept, changes, create_space, events, propose, put, read, submit, with, write,
 };
 use crate::client::drivers::Rust;
-use crate::client::liar::{Handling, Liar, fetch};
+use crate::client::liar::{Handling, Liar};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
@@ -20,10 +19,9 @@ fn all_clients_behave_alike() {
     Topic::of_two_or_more().quick_with(&[]).check(rows![
         the_stated_size_limits_are_the_real_ones,
         a_short_value_is_charged_by_its_size_class,
-        an_interrupted_forgettable_write_can_be_repeated,
+        a_write_whose_upload_fails_sends_nothing,
         a_secret_value_is_agreed_disclosed_and_erased,
-        an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce,
-        a_retry_without_its_nonce_does_not_replace_a_value_with_nothing,
+        a_secret_write_that_was_lost_after_its_upload_can_be_repeated,
         unsigned_readers_and_reading_keys_stop_a_client,
     ]);
 }
@@ -118,40 +116,21 @@ fn a_short_value_is_charged_by_its_size_class(scene: &mut Scene<'_>) {
     assert!(sent.contains("_size/16k/kv"), "{sent}");
 }
 
-fn an_interrupted_forgettable_write_can_be_repeated(scene: &mut Scene<'_>) {
-    let place = scene.place;
+fn a_write_whose_upload_fails_sends_nothing(scene: &mut Scene<'_>) {
+    let (space, key) = (scene.key("once/"), scene.key("once/1"));
+    let rules = "--writers everybody --forgettable --once";
+    scene.run(&format!("space create {space} {rules}"));
+    let call = with(write("put_forgettable", &key, "Ann"), &json!({ "id": key }));
+
     let losing = Liar::asking(&scene.members[0], "/v1/forgettable", "/v1/unknown");
-    for (name, flag, id) in [
-        ("id/", "", Some(scene.key("id"))),
-        ("once/", " --once", None),
-    ] {
-        let space = scene.key(name);
-        let rules = "--writers everybody --forgettable";
-        scene.run(&format!("space create {space} {rules}{flag}"));
-        let key = format!("{space}1");
-        let mut call = write("put_forgettable", &key, "Ann");
-        call["id"] = id.clone().into();
-        place.until("a stand-in without its value", || {
-            let count = scene.settle();
-            // Some clients try to deliver the value until their timeout, so it is short.
-            scene.connect_within(&[losing.url()], 2);
-            assert!(scene.call(&call).get("error").is_some());
-            (scene.settle() > count).then_some(())
-        });
+    scene.settle();
+    scene.connect_within(&[losing.url()], 2);
+    assert!(scene.call(&call).get("error").is_some());
 
-        // In a `once` space the ledger rejects the second put, but the value is delivered.
-        let expected = if id.is_some() { None } else { Some("rejected") };
-        scene.connect_to_all();
-        assert_eq!(scene.call(&call)["error"].as_str(), expected);
-        assert_eq!(scene.ok(&read("get_forgettable", &key)), "Ann");
-        let history = scene.ok(&read("history", &key));
-        assert_eq!(history.as_array().map(Vec::len), Some(1));
-
-        // Another client derives the same salt, so it can repeat the write too.
-        let mut rust = Rust::new(place);
-        let mut other = Scene::new(place, "rust", &mut rust);
-        assert_eq!(other.call(&call)["error"].as_str(), expected);
-    }
+    // The key can be written only once, so this would fail if the first attempt had left a version.
+    scene.connect_to_all();
+    scene.ok(&write("put_forgettable", &key, "Bea"));
+    assert_eq!(scene.ok(&read("get_forgettable", &key)), "Bea");
 }
 
 fn a_forgettable_value_is_checked_against_its_digest(scene: &mut Scene<'_>) {
@@ -240,31 +219,7 @@ fn a_secret_value_is_agreed_disclosed_and_erased(scene: &mut Scene<'_>) {
     );
 }
 
-fn an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce(scene: &mut Scene<'_>) {
-    let place = scene.place;
-    scene.sign_as_client_of("member-0", "owner");
-    let space = format!("_private/member-0/{}", scene.key("interrupted/"));
-    let settings = json!({ "readers": [], "forgettable": true, "mode": "once" });
-    scene.ok(&create_space(&space, &settings));
-    let key = format!("{space}1");
-    let call = with(write("put", &key, "flu"), &json!({ "id": key }));
-    let losing = Liar::asking(&scene.members[0], "/v1/forgettable", "/v1/unknown");
-    place.until("a stand-in without its value", || {
-        scene.settle();
-        scene.connect_within(&[losing.url()], 2);
-        assert!(scene.call(&call).get("error").is_some());
-        scene.settle();
-        let entries = &fetch(&scene.members[0], &format!("/v1/record?key={key}"))["entries"];
-        entries.get(0).map(drop)
-    });
-    assert_eq!(nonce_files(scene).len(), 1);
-    scene.connect_to_all();
-    scene.ok(&call);
-    assert_eq!(scene.ok(&read("history", &key)), json!(["flu"]));
-    assert_eq!(nonce_files(scene).len(), 0);
-}
-
-fn a_retry_without_its_nonce_does_not_replace_a_value_with_nothing(scene: &mut Scene<'_>) {
+fn a_secret_write_that_was_lost_after_its_upload_can_be_repeated(scene: &mut Scene<'_>) {
     scene.sign_as_client_of("member-0", "owner");
     let space = format!("_private/member-0/{}", scene.key("late/"));
     let settings = json!({ "readers": [], "forgettable": true });
@@ -280,40 +235,14 @@ fn a_retry_without_its_nonce_does_not_replace_a_value_with_nothing(scene: &mut S
         }
         Handling::Respond(json!({ "status": 404, "code": "unknown_path", "message": "lost" }))
     });
-    let files = scene.place.until("an attempt that was lost", || {
-        scene.settle();
-        scene.connect_within(&[losing.url()], 2);
-        assert!(scene.call(&call).get("error").is_some());
-        Some(nonce_files(scene)).filter(|files| !files.is_empty())
-    });
+    scene.settle();
+    scene.connect_within(&[losing.url()], 2);
+    assert!(scene.call(&call).get("error").is_some());
 
-    // A client removes these files after 24 hours.
-    for file in files {
-        fs::remove_file(file).expect("a nonce");
-    }
     scene.connect_to_all();
-
-    // The JavaScript client saves no signed bytes, so it encrypts the value again.
-    if scene.name == "javascript" {
-        scene.ok(&call);
-        assert_eq!(scene.ok(&read("history", &key)), json!(["flu", "cold"]));
-    } else {
-        scene.fails(&call, "failed");
-        assert_eq!(scene.ok(&read("history", &key)), json!(["cold"]));
-    }
-}
-
-fn nonce_files(scene: &Scene<'_>) -> Vec<PathBuf> {
-    let ledgers = fs::read_dir(scene.place.path("home/confidential")).expect("the pins");
-    let files = ledgers
-        .flatten()
-        .flat_map(|ledger| fs::read_dir(ledger.path()))
-        .flatten();
-    files
-        .flatten()
-        .filter(|file| file.file_name().as_encoded_bytes().starts_with(b"pending-"))
-        .map(|file| file.path())
-        .collect()
+    assert_eq!(scene.ok(&read("history", &key)), json!(["cold"]));
+    scene.ok(&call);
+    assert_eq!(scene.ok(&read("history", &key)), json!(["flu", "cold"]));
 }
 
 /// The ledger still accepts unsigned operations, so they stand in for a quorum here.

@@ -5,9 +5,10 @@ mod consent;
 use consortium_blocks::GENESIS_VERSION;
 use consortium_books::{BookVerdict, archive_entries, verify_book};
 use consortium_client::entries::{Content, Entries};
+use consortium_datadir::forgettable::files::Place;
 use consortium_datadir::member_dir;
 use consortium_membership::register::Done;
-use consortium_records::{Operation, Query, Range, Rules, SpaceChange, Who, stand_in};
+use consortium_records::{Operation, Query, Range, Rules, SpaceChange, Who};
 use consortium_testing::until_async;
 
 use super::*;
@@ -397,18 +398,11 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
     entries.write("people/2", "Bea").await.unwrap();
     entries.forget("people/2").await.unwrap();
 
-    // This value is never uploaded.
-    let digest = stand_in(b"people/3", &[7; 32], b"Cyd");
-    let put = kv::Operation::Put {
-        key: b"people/3",
-        value: &digest,
-    };
-    let secret = votes::identity(&scene.members[0].dir).unwrap();
-    let submitted = scene
-        .ledger
-        .records_submit(secret, put.to_bytes().unwrap().into())
-        .await;
-    assert_eq!(submitted.unwrap().result.unwrap().code, 0);
+    // This value is lost. Reading it has moved it from the uploads to its key.
+    entries.write("people/3", "Cyd").await.unwrap();
+    entries.read("people/3").await.unwrap();
+    let values = scene.members[0].dir.join("data/forgettable");
+    std::fs::remove_dir_all(values.join(Place::of(b"people/3").to_string())).unwrap();
 
     let missing = MissingValues {
         count: 1,
