@@ -13,6 +13,7 @@ import { hash, sha256, sha512 } from "../hashes.js";
 import { Key, ProofError, Verifier } from "../index.js";
 import * as operations from "../operations.js";
 import { momentOf, readQuery, writeQuery } from "../queries.js";
+import { signedHash } from "../trees.js";
 import { certifiers, readHeader } from "../views.js";
 import { mentions } from "../rule-mentions.js";
 import { chance, changed } from "./support.js";
@@ -109,6 +110,20 @@ test("the platform verifies a valid signature", async (t) => {
     verify.mock.calls.map(({ result }) => result),
     [true],
   );
+});
+
+test("a proof with a shared signature holds, and shows no other transaction", () => {
+  const verifier = new Verifier(golden("proof-genesis.json"));
+  const file = golden("shared-signature.proof.json");
+  const proved = verifier.check(file);
+  assert.deepEqual([text(proved.operation), proved.neighbours], ["put b 2", 0]);
+
+  const { bytes: group, signature } = JSON.parse(file).group;
+  const forged = file.replace(signature, "00".repeat(64));
+  assert.throws(() => verifier.check(forged), /signature is invalid/);
+  for (const malformed of [group.slice(0, -2), group.slice(0, -192), group + "00".repeat(192)]) {
+    assert.throws(() => signedHash(unhex(malformed)), /malformed/);
+  }
 });
 
 test("a frozen proof holds, and no changed one does", () => {

@@ -1,4 +1,4 @@
-"""Proofs with nested nodes, against tests/golden/records-proofs.json. No member runs."""
+"""Proofs with nested nodes or a shared signature, against tests/golden. No member runs."""
 
 import json
 import os
@@ -6,8 +6,8 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from consortium import Difference, Entry, Page, ProofError, Value
-from consortium.proofs import Header, check_state
+from consortium import Difference, Entry, Genesis, Page, ProofError, Result, Value
+from consortium.proofs import Header, check_state, signed_hash
 
 
 def described(entry: Entry) -> str:
@@ -62,3 +62,21 @@ class Vectors(unittest.TestCase):
             page = checked(cases[name] | as_query)
             assert isinstance(page, Page)
             self.assertEqual(page.has_neighbours, has_neighbours, name)
+
+
+class SharedSignature(unittest.TestCase):
+    def test_its_proof_holds_and_shows_no_other_transaction(self) -> None:
+        golden = Path(os.environ["TEST_GOLDEN"])
+        genesis = Genesis.load(golden / "proof-genesis.json")
+        file = (golden / "shared-signature.proof.json").read_text()
+        proved = genesis.check(file)
+        assert isinstance(proved, Result)
+        self.assertEqual((proved.operation, proved.neighbours), (b"put b 2", 0))
+
+        signed = json.loads(file)["group"]
+        with self.assertRaisesRegex(ProofError, "signature is invalid"):
+            genesis.check(file.replace(signed["signature"], "00" * 64))
+        group = bytes.fromhex(signed["bytes"])
+        for malformed in (group[:-1], group[:-96], group + bytes(192)):
+            with self.assertRaisesRegex(ProofError, "malformed"):
+                signed_hash(malformed)
