@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consortium_api::{ForgettableHost, Holding};
+use consortium_api::{ForgettableHost, Holding, Upload};
 use consortium_application::kv;
 use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -59,17 +59,16 @@ async fn a_member_that_has_left_hands_over_its_values_and_deletes_them() {
     };
     let create = Operation::CreateSpace("people/".into(), rules);
     submit(&nodes[1], &owner, 1, create.to_bytes().expect("short")).await;
+    let handle = nodes[1].handle();
+    let upload = Upload::new(KEY.into(), SALT, VALUE.into()).expect("short");
+    let stored = handle.keep("owner".into(), None, vec![upload]).await;
+    assert!(matches!(stored.as_deref(), Ok([Holding::Held(_)])));
+
     let value = &stand_in(KEY, &SALT, VALUE);
     let put = kv::Operation::Put { key: KEY, value }.to_bytes();
     let put = with_size_class(&put.expect("short"), VALUE.len());
     submit(&nodes[1], &owner, 2, put.expect("a class")).await;
 
-    let handle = nodes[1].handle();
-    let upload = async || {
-        let holding = handle.keep(KEY.into(), SALT, VALUE.into()).await;
-        matches!(holding, Ok(Holding::Held(_))).then_some(())
-    };
-    until_async("the upload", upload).await;
     let is_fetched = async || matches!(names(&staying)[..], [Name::Value(..)]).then_some(());
     until_async("the other member to fetch the value", is_fetched).await;
 

@@ -146,7 +146,8 @@ impl Holdings {
         };
 
         // A version that is too small for its value would never get it.
-        if matches!(&found, Found::Held(salted) if salted.value.len() as u64 > value.value_bytes_max)
+        if let Found::Held(salted) = &found
+            && salted.value.len() as u64 > value.value_bytes_max
         {
             return Ok(Found::TooLong);
         }
@@ -165,30 +166,30 @@ impl Holdings {
     /// Moves the upload with `digest` to where the state wants it, or erases it if it has ended.
     pub(super) fn settle_upload(&self, digest: &Digest) -> io::Result<()> {
         let uploads = &self.uploads;
-        let (number, has_ended) = {
-            let waiting = uploads.waiting();
-            (waiting.number_of(digest), waiting.has_ended(digest))
-        };
-        let Some(number) = number else {
+        let waiting = uploads.waiting();
+        let Some(number) = waiting.number_of(digest) else {
             return Ok(());
         };
+        let has_ended = waiting.has_ended(digest);
+        drop(waiting);
 
         // A file that is damaged, or that another thread is settling, leaves nothing to keep.
         let salted = uploads.files.read(number)?;
-        let mut _lock = None;
-        if let Some(salted) = salted.filter(|salted| salted.digest() == *digest) {
+        let salted = salted.filter(|salted| salted.digest() == *digest);
+        if let Some(salted) = &salted {
             let file = uploads.files.path(number);
-            let is_settled = self.take_proposed(&salted)?
+            let is_settled = self.take_proposed(salted)?
                 || matches!(
-                    self.take_file(&salted, Some(&file))?,
+                    self.take_file(salted, Some(&file))?,
                     Found::Held(()) | Found::Forgotten
                 );
             if !is_settled && !has_ended {
                 return Ok(());
             }
-            _lock = Some(self.lock(&Place::of(&salted.key)));
         }
 
+        // Under this lock, the file cannot move to its key while it is being overwritten.
+        let _lock = salted.map(|salted| self.lock(&Place::of(&salted.key)));
         uploads.files.erase(number)?;
         uploads.waiting().forget(digest, number);
         Ok(())

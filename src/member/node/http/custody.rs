@@ -6,8 +6,9 @@
 //! over authenticated links and convince only the member that has asked.
 //!
 //! Like the rest of admission, this does not apply to another member's batch. A faulty member can
-//! therefore order a digest without a value, but only if the client has signed it without uploading
-//! to a correct member. Such a write is no worse than one of random bytes, and reading it fails.
+//! therefore order a digest without a value, if the client has signed it without uploading to a
+//! correct member, or if it holds back a timed-out write until the uploads have expired. Reading
+//! such a version fails, and the members warn of it.
 //!
 //! Invariants:
 //! - A member says that a value is missing only after n − f members have said that they lack it.

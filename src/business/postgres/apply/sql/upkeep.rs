@@ -1,5 +1,5 @@
-//! The session beside the writer that fetches forgettable values, checks erasures, deletes old rows, and
-//! tells the member what needs the operator.
+//! The session beside the writer that fetches forgettable values, checks erasures, deletes old
+//! rows, and tells the member what needs the operator.
 
 use std::time::Duration;
 
@@ -49,12 +49,13 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> ! {
         let settings = "SET consortium.applies = on; SET synchronous_commit = off";
         client.batch_execute(settings).await?;
         let has_outbox = has_table(&client, "outbox").await?;
+        let sends = plan.sql.has_outbox;
 
         tokio::select! {
             result = watch(plan, &client, has_outbox) => result,
             result = clean(plan, &client, has_outbox) => result,
             result = fetch::run(plan, signals, &client), if plan.sql.has_forgettable => result,
-            result = outbox::check_erasures(plan, signals, &client), if plan.sql.has_outbox => result,
+            result = outbox::check_erasures(plan, signals, &client), if sends => result,
         }
     };
     let on_error = |why: String| {
