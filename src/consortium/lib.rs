@@ -48,7 +48,7 @@ pub use ledger::{Decided, Ledger};
 pub use lookup::{Lookup, set_hash_secret};
 pub use message::{
     Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, FrameChecker, HearError, Heard, Lane, Message,
-    Opened, VOTES_BYTES_MAX,
+    Opened, TimeLimit, VOTES_BYTES_MAX,
 };
 pub use overview::{Overview, PoolOverview, RoundCounts};
 pub use pool::Pool;

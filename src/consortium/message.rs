@@ -137,6 +137,17 @@ pub enum Message {
     Shorter(Height),
     /// An opaque message of the leaderless engine, between the committee members of this view.
     Committee(ViewId, Bytes),
+    /// The sender's time limit. It is sent only in views with unanimous decisions.
+    TimeLimit(TimeLimit),
+}
+
+/// The latest time of a proposal for which a committee member would vote now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeLimit {
+    /// That time, in microseconds since the Unix epoch.
+    pub latest_us: u64,
+    /// Whether the sender asks for the receiver's limit.
+    pub is_question: bool,
 }
 
 /// A committee member's contribution to the random beacon, which is a threshold signature.
@@ -180,6 +191,7 @@ impl Message {
             Message::Certificate(_) | Message::Overlay(_) | Message::Engine(_) => Lane::Votes,
             Message::Key(_) | Message::Beacon(..) | Message::Vacant(_) => Lane::Votes,
             Message::Snapshot(_) | Message::Pruned(_) | Message::Shorter(_) => Lane::Votes,
+            Message::TimeLimit(_) => Lane::Votes,
         }
     }
 
@@ -242,6 +254,8 @@ pub enum Heard {
     Shorter(Height),
     /// See [`Message::Committee`].
     Committee(ViewId, Bytes),
+    /// See [`Message::TimeLimit`].
+    TimeLimit(TimeLimit),
 }
 
 impl Heard {
@@ -257,7 +271,9 @@ impl Heard {
             Heard::Vacant(view) | Heard::Committee(view, _) => Some(*view),
             Heard::Snapshot(vote) => Some(vote.view),
             Heard::Overlay(_) | Heard::Engine(_) | Heard::Key(_) | Heard::Beacon(..) => None,
-            Heard::Bootstrap(_) | Heard::Pruned(_) | Heard::Shorter(_) => None,
+            Heard::Bootstrap(_) | Heard::Pruned(_) | Heard::Shorter(_) | Heard::TimeLimit(_) => {
+                None
+            }
         }
     }
 }
@@ -519,6 +535,7 @@ impl FrameChecker {
             Message::Bootstrap(_) => Err(HearError::Malformed { what: "bootstrap" }),
             Message::Pruned(first) => Ok(plain(Heard::Pruned(first))),
             Message::Shorter(height) => Ok(plain(Heard::Shorter(height))),
+            Message::TimeLimit(limit) => Ok(plain(Heard::TimeLimit(limit))),
         }
     }
 

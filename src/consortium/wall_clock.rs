@@ -50,8 +50,6 @@ pub(crate) struct FreshProposal {
     pub(crate) newest_block: Time,
     /// Whether too few members are running to replace its leader.
     pub(crate) is_only_leader: bool,
-    /// Whether its leader had to repeat it from an earlier term, so that it may be old.
-    pub(crate) is_repeated: bool,
 }
 
 /// The wall clock as the driver last reported it.
@@ -90,6 +88,15 @@ impl WallClock {
             .is_none_or(|trusted| time - trusted <= JUMP_MAX)
     }
 
+    /// Returns the latest time of a proposal that we would accept at `now`.
+    pub(crate) fn latest(&self, now: Time) -> Time {
+        let latest = self.at(now) + SKEW_MAX;
+        match self.trusted {
+            Some(trusted) => latest.min(trusted + JUMP_MAX),
+            None => latest,
+        }
+    }
+
     pub(crate) fn untimely(&self) -> Option<Untimely> {
         self.untimely
     }
@@ -111,7 +118,6 @@ impl WallClock {
             time,
             newest_block,
             is_only_leader,
-            is_repeated,
         } = proposal;
 
         let ahead = time - self.at(now);
@@ -127,7 +133,7 @@ impl WallClock {
         }
 
         let is_past = Time(self.timestamp(now)) - time.max(newest_block) > SKEW_MAX;
-        !is_past || is_only_leader || is_repeated || self.accepts_past(now, view, regency)
+        !is_past || is_only_leader || self.accepts_past(now, view, regency)
     }
 
     fn accepts_past(&mut self, now: Time, view: &View, regency: Regency) -> bool {

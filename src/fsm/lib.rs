@@ -211,18 +211,6 @@ pub enum Event {
     Lapsed(Lapse),
 }
 
-/// Whether and why the last leader change requires a payload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Binding {
-    /// The payload is not required.
-    Free,
-    /// The payload must be proposed again because some members wrote it. It cannot have been
-    /// decided, because it has no lock and we did not write it.
-    Witnessed,
-    /// The payload must be proposed again, and may have been decided.
-    MaybeDecided,
-}
-
 /// The settings of the ordering protocol, which are fixed for a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -379,23 +367,9 @@ impl Ordering {
         self.core.bound.contains_key(&height)
     }
 
-    /// Returns whether and why the last leader change requires the payload with `digest` at
-    /// `height`.
-    pub fn binding(&self, height: Height, digest: &Digest) -> Binding {
-        if self.core.bound.get(&height) != Some(digest) {
-            return Binding::Free;
-        }
-
-        let written = self
-            .core
-            .promise(height)
-            .and_then(|promise| promise.written);
-        let has_written = written.is_some_and(|written| written.digest == *digest);
-        if self.core.witnessed.contains(&height) && !has_written {
-            Binding::Witnessed
-        } else {
-            Binding::MaybeDecided
-        }
+    /// Returns whether the last leader change requires the payload with `digest` at `height`.
+    pub fn is_bound_to(&self, height: Height, digest: &Digest) -> bool {
+        self.core.bound.get(&height) == Some(digest)
     }
 
     /// Returns whether this member has proposed at `height` in the current leader term, even before

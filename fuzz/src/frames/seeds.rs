@@ -6,7 +6,7 @@ use consortium::committee::{Height, Taken, ViewId, Voter};
 use consortium::crypto::Digest;
 use consortium::machine::To;
 use consortium_fsm as fsm;
-use consortium_replica::Message;
+use consortium_replica::{Message, TimeLimit};
 
 use super::{ENGINES, Member, OVERLAYS, VICTIM, genesis};
 use crate::archives::vectors;
@@ -84,6 +84,10 @@ fn rare_messages(sender: usize) -> Vec<Message> {
         Message::Request(Height(1)),
         Message::Pruned(Height(9)),
         Message::Shorter(Height(9)),
+        Message::TimeLimit(TimeLimit {
+            latest_us: 9,
+            is_question: true,
+        }),
         Message::Vacant(ViewId(0)),
         Message::Snapshot(snapshot.into_inner()),
         Message::Order(fsm::Message::Fetch(Height(1), Digest::ZERO)),

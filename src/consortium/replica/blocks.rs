@@ -104,6 +104,11 @@ impl Consortium {
                 return;
             }
 
+            let timestamp_us = self.wall.timestamp(now);
+            if !self.confirm_time(now, Time(timestamp_us), out) {
+                return;
+            }
+
             let digests = self.digests_of(batches.iter());
             self.pool.mark_proposed(height, &digests);
             let light_bytes = match backlog.light_bytes {
@@ -125,7 +130,7 @@ impl Consortium {
                 chain: *self.view.chain(),
                 view: self.view.id(),
                 height,
-                timestamp_us: self.wall.timestamp(now),
+                timestamp_us,
                 is_sealed,
                 body,
                 carried: self.certificate().cloned(),
@@ -235,18 +240,22 @@ impl Consortium {
             self.on_certificate(now, vouch(certificate), out);
         }
 
-        // Skip the clock check if the proposal may already have been decided in an earlier term.
-        let binding = self.ordering.binding(height, &payload.digest);
-        let fresh = FreshProposal {
-            regency: self.ordering.regency().0,
-            time: Time(proposal.timestamp_us),
-            newest_block: Time(self.ledger().tip().timestamp_us),
-            is_only_leader: self.ordering.depends_on_leader(),
-            is_repeated: binding == fsm::Binding::Witnessed,
-        };
-        if binding != fsm::Binding::MaybeDecided && !self.wall.accepts(now, &self.view, fresh) {
-            let verdict = fsm::Command::Checked(height, payload.digest, false);
-            return self.command_fsm(now, verdict, out);
+        // Skip the clock checks if the proposal may already have been decided in an earlier term.
+        if !self.ordering.is_bound_to(height, &payload.digest) {
+            let time = Time(proposal.timestamp_us);
+            let fresh = FreshProposal {
+                regency: self.ordering.regency().0,
+                time,
+                newest_block: Time(self.ledger().tip().timestamp_us),
+                is_only_leader: self.ordering.depends_on_leader(),
+            };
+            if !self.wall.accepts(now, &self.view, fresh) {
+                let verdict = fsm::Command::Checked(height, payload.digest, false);
+                return self.command_fsm(now, verdict, out);
+            }
+            if !self.confirm_time(now, time, out) {
+                return self.await_limits(height, time, payload.clone());
+            }
         }
 
         let digests = named(&proposal.body);

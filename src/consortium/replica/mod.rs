@@ -16,6 +16,7 @@ mod gate;
 mod overlay;
 mod paused;
 mod state;
+mod time_limits;
 mod views;
 
 #[cfg(test)]
@@ -93,6 +94,7 @@ pub struct Consortium {
     checkpoints: Checkpoints,
     anchors: AnchorVotes,
     wall: WallClock,
+    time_limits: time_limits::TimeLimits,
     /// The backlog and progress that we last reported to the consensus state machines.
     reported_work: fsm::Work,
     /// Certificates of the heights that were decided while handling the current input. `settle`
@@ -180,6 +182,7 @@ impl Consortium {
             Heard::Shorter(height) => {
                 self.catch_up(now, machine::Input::Shorter(from, height), out);
             }
+            Heard::TimeLimit(limit) => self.on_time_limit(now, from, limit, out),
         }
     }
 
@@ -420,6 +423,7 @@ impl Consortium {
             return;
         }
 
+        self.check_awaited(now, out);
         self.pass_gate(now, out);
         self.apply(now, out);
         self.lead(now, out);

@@ -72,6 +72,7 @@ impl Consortium {
                 | Heard::Extent(_)
                 | Heard::Pruned(_)
                 | Heard::Shorter(_)
+                | Heard::TimeLimit(_)
                 | Heard::Committee(..)
                 | Heard::Key(_)
                 | Heard::Beacon(..)

@@ -12,6 +12,7 @@ use consortium_fsm::{self as fsm, Ordering, PaceOptions, Resumed};
 use consortium_machine::{Span, Time};
 use consortium_membership::{List, Roster};
 
+use super::time_limits::TimeLimits;
 use super::{Consortium, Out};
 use crate::blocks::chain::Chain;
 use crate::blocks::pacing::Pacing;
@@ -230,6 +231,7 @@ impl Consortium {
             checkpoints: Checkpoints::default(),
             anchors: AnchorVotes::default(),
             wall: WallClock::default(),
+            time_limits: TimeLimits::default(),
             dissemination: Dissemination::default(),
             reported_work: fsm::Work::default(),
             decisions: Vec::new(),

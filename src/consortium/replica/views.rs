@@ -252,6 +252,7 @@ impl Consortium {
         self.pacing.restart();
         self.seals = Seals::default();
         self.witnessed = Witnessed::default();
+        self.drop_awaited();
 
         let connected = self.catchup.connected().clone();
         self.peers_ahead.retain(&connected);

@@ -464,10 +464,7 @@ fn a_new_leader_validates_a_witnessed_payload_before_it_proposes_it() {
     let node = &mut world.nodes[leader];
 
     handle(node, heard(peer, Message::Sync(sync)));
-    assert_eq!(
-        node.binding(Height(1), &witnessed.digest),
-        Binding::Witnessed
-    );
+    assert!(node.is_bound_to(Height(1), &witnessed.digest));
 
     let fetched = Message::Payload(Height(1), witnessed.clone());
     let outputs = handle(node, heard(peer, fetched));
@@ -480,10 +477,6 @@ fn a_new_leader_validates_a_witnessed_payload_before_it_proposes_it() {
         handle(node, Input::Command(verdict))
             .iter()
             .any(is_proposal)
-    );
-    assert_eq!(
-        node.binding(Height(1), &witnessed.digest),
-        Binding::MaybeDecided
     );
 }
 

@@ -278,7 +278,7 @@ fn length(message: &Message) -> usize {
         Message::Committee(_, bytes) => bytes.len(),
         Message::Snapshot(_) => VOTE_BYTES,
         Message::Bootstrap(message) => codec::encode(message).len(),
-        Message::Pruned(_) | Message::Shorter(_) => 0,
+        Message::Pruned(_) | Message::Shorter(_) | Message::TimeLimit(_) => 0,
     };
     VOTE_BYTES + bytes
 }
@@ -315,6 +315,7 @@ fn summary(message: &Message) -> [u64; 2] {
         Message::Pruned(first) => [21, first.0],
         Message::Shorter(height) => [22, height.0],
         Message::Committee(..) => [23, length],
+        Message::TimeLimit(limit) => [24, limit.latest_us],
     }
 }
 

@@ -1,5 +1,6 @@
 //! Wall clocks that are set while members run.
 
+use consortium_blocks::Feature;
 use consortium_committee::{Kind, Regency};
 
 use super::*;
@@ -179,6 +180,30 @@ fn a_proposal_that_we_refused_gets_our_vote_once_it_may_have_been_decided() {
 }
 
 #[test]
+fn two_fast_clocks_neither_move_the_time_nor_hold_up_a_height_after_their_correction() {
+    FORMAT.set(Feature::UnanimousDecisions.first_format());
+    for offsets in [[0, 1, 2], [1, 2, 0], [1, 3, 2]] {
+        let (mut bench, leader) = with_one_wrong_clock(4, |leader| leader, YEAR_US);
+        let [fast, also_fast, down] = offsets.map(|offset| (leader + offset) % 4);
+        bench.cut.push(down);
+        bench.set_clock(fast, YEAR_US + MONTH_US);
+        bench.set_clock(also_fast, YEAR_US + MONTH_US);
+        bench.submit(fast, 1);
+        bench.pass(20_000);
+
+        bench.set_clock(fast, YEAR_US + 20_000_000);
+        bench.set_clock(also_fast, YEAR_US + 20_000_000);
+        bench.pass(200_000);
+
+        assert_eq!(bench.replicas[fast].ledger().remembered(), 1, "{offsets:?}");
+        assert!(
+            bench.newest_timestamp(fast) < YEAR_US + HOUR_US,
+            "{offsets:?}"
+        );
+    }
+}
+
+#[test]
 fn a_refusal_from_long_ago_does_not_count_as_a_round_of_leaders() {
     let view = genesis().view().expect("a view");
     for (pause_us, is_accepted) in [(HOUR_US / 60, true), (24 * HOUR_US, false)] {
@@ -188,7 +213,6 @@ fn a_refusal_from_long_ago_does_not_count_as_a_round_of_leaders() {
             time: Time(0),
             newest_block: Time(0),
             is_only_leader: false,
-            is_repeated: false,
         };
         assert!(!wall.accepts(Time(YEAR_US), &view, past(0)));
         assert!(!wall.accepts(Time(YEAR_US), &view, past(3)));

@@ -173,6 +173,7 @@ impl World {
             | Message::Bootstrap(_)
             | Message::Pruned(_)
             | Message::Shorter(_)
+            | Message::TimeLimit(_)
             | Message::Committee(..)
             | Message::Vacant(_) => return,
         };

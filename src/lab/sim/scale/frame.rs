@@ -48,7 +48,7 @@ fn purpose(message: &Message) -> Purpose {
         Message::Order(_) | Message::Fetch(_) | Message::Request(_) => Purpose::Other,
         Message::Extent(_) | Message::Certificate(_) | Message::Engine(_) => Purpose::Other,
         Message::Key(_) | Message::Beacon(..) | Message::Vacant(_) => Purpose::Other,
-        Message::Snapshot(_) | Message::Bootstrap(_) => Purpose::Other,
+        Message::Snapshot(_) | Message::Bootstrap(_) | Message::TimeLimit(_) => Purpose::Other,
         Message::Pruned(_) | Message::Shorter(_) | Message::Committee(..) => Purpose::Other,
     }
 }

@@ -350,6 +350,7 @@ fn as_message(heard: &Heard) -> Message {
         Heard::Snapshot(vote) => Message::Snapshot(vote.into_inner()),
         Heard::Bootstrap(message) => Message::Bootstrap(message),
         Heard::Pruned(first) => Message::Pruned(first),
+        Heard::TimeLimit(limit) => Message::TimeLimit(limit),
         Heard::Committee(view, bytes) => Message::Committee(view, bytes),
         Heard::Shorter(height) => Message::Shorter(height),
     }
