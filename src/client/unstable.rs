@@ -1,7 +1,7 @@
 //! The parts on which our own crates build, above all the client of the business ledger. They are
 //! not part of the public API, and can change in any release.
 
-pub use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, Crowd, is_about_route};
+pub use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, is_about_route};
 pub use crate::connect::challenge::Attested;
 pub use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 pub use crate::connect::hedge::Hedge;
@@ -14,13 +14,9 @@ pub use crate::read::freshness::State;
 pub use crate::read::prover::{Prover, Request};
 pub use crate::read::tail::{EventGate, with_gate};
 pub use crate::read::withheld::since;
-pub use crate::write::client::{Shared, shared_of};
+pub use crate::write::client::{Shared, next_result, shared_of};
 pub use crate::write::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
 pub use crate::write::link::Link;
-pub use crate::write::preparation::{
-    ask_ahead, ask_once, facts_needed_since, forget_answers, is_preparing, sharing_facts,
-    will_sign, withdraw_announcement,
-};
 pub use crate::write::probe::{Execution, ProvedAttempt, Recalled, id_in_use};
 pub use crate::write::result_quorum::TransactionResult;
 pub use crate::write::route::Submission;

@@ -1,60 +1,34 @@
 //! Lets concurrent calls share one request, because a request costs more than what it carries.
 //!
-//! A call that finds the batcher idle is sent at once, and exactly as it would be without it. Calls
-//! that arrive while a request is in flight wait briefly, and are then sent as one *batch*. A batch
-//! also waits for the calls that were announced before it opened. Without that, callers would split
-//! into many small sets, each of which pays for its own requests and blocks.
+//! A call joins the open *batch* and yields to the scheduler once. By the time it runs again, its
+//! task has made all the calls that were ready, and the batch is sent. There is no timer, so a call
+//! that finds no company is sent at once, and exactly as it would be without the batcher.
 //!
 //! A batch is only a short cut. Each call that it does not answer makes its own request afterwards,
-//! so retries and errors are handled in one place. One invalid call
-//! can make its batch fail, but batching pauses only if the members do not serve its route.
+//! so retries and errors are handled in one place. One invalid call can make its batch fail, but
+//! batching pauses only if the members do not serve its route.
 //!
 //! Invariants:
 //! - A batch is sent after all of its calls have begun, so its answers are as current as their own
 //!   would be. Enforced by `close`.
-//! - A call waits for other calls no longer than the batcher's patience, even if they hang or are
-//!   not polled. Tested by `a_hanging_request_delays_later_calls_only_briefly`.
+//! - No call waits for another one that hangs or is not polled. Tested by
+//!   `a_call_that_is_not_polled_delays_no_other`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join};
-use tokio::sync::{oneshot, watch};
+use consortium_api::ProblemCode;
+use futures_util::future::BoxFuture;
+use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use crate::{AskError, lock};
 
-use consortium_api::ProblemCode;
-
 /// The most calls in one batch, which is also the most that members accept.
 pub const BATCH_MAX: usize = consortium_api::BATCH_MAX;
-/// How long a batch waits for further calls, for each of the client's callers. A longer time
-/// saves further requests, but lowers a desk's rate because its processors are then idle.
-const GATHER_PER_CALLER: Duration = Duration::from_micros(60);
 /// How long batching pauses if the members do not serve its route. Their settings may then differ.
 const PAUSE: Duration = Duration::from_secs(60);
-
-/// Counts as present until it is dropped.
-pub(crate) type Presence = watch::Receiver<()>;
-
-/// Counts the callers, calls or requests that are present. Clones share the count.
-#[derive(Clone, Default)]
-pub struct Crowd(watch::Sender<()>);
-
-impl Crowd {
-    pub(crate) fn enter(&self) -> Presence {
-        self.0.subscribe()
-    }
-
-    fn len(&self) -> usize {
-        self.0.receiver_count()
-    }
-
-    async fn until_empty(&self) {
-        self.0.closed().await;
-    }
-}
 
 /// The result of a batch.
 pub struct Answers<A> {
@@ -76,153 +50,101 @@ pub fn is_about_route(error: &AskError) -> bool {
 }
 
 /// Batches the calls of one kind, which have questions of type `Q` and answers of type `A`.
-pub struct Batcher<Q, A> {
-    /// The longest time for which a call waits for the requests in flight and for announced calls.
-    patience: Duration,
-    state: Mutex<State<Q, A>>,
-    in_flight: Crowd,
-    /// The callers that may make a call without announcing it.
-    callers: Crowd,
-}
+pub struct Batcher<Q, A>(Mutex<State<Q, A>>);
 
 struct State<Q, A> {
     /// The batch that new calls join, if it has room.
     open: Option<Batch<Q, A>>,
-    /// The calls that have been announced since the last batch opened.
-    announced: Crowd,
-    was_shared: bool,
     /// When a batch has last answered nothing because members lack its route.
     failed_at: Option<Instant>,
 }
 
-type Batch<Q, A> = Arc<Mutex<Vec<(Q, oneshot::Sender<Reply<A>>)>>>;
-
-enum Reply<A> {
-    Answer(A),
-    /// No other call has joined, and the caller's own request counts as being in flight.
-    Alone(Presence),
-}
+type Call<Q, A> = (Q, oneshot::Sender<A>);
+type Batch<Q, A> = Arc<Mutex<Vec<Call<Q, A>>>>;
 
 impl<Q: Send + 'static, A: Send + 'static> Batcher<Q, A> {
-    /// Creates a batcher whose calls wait for others for at most `patience`.
-    pub fn new(patience: Duration, callers: Crowd) -> Arc<Self> {
-        Arc::new(Self {
-            patience,
-            state: Mutex::new(State {
-                open: None,
-                announced: Crowd::default(),
-                was_shared: false,
-                failed_at: None,
-            }),
-            in_flight: Crowd::default(),
-            callers,
-        })
-    }
-
-    /// Makes the next batch wait for a call, until the result is dropped.
-    pub(crate) fn announce(&self) -> Presence {
-        lock(&self.state).announced.enter()
+    /// Creates a batcher.
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self(Mutex::new(State {
+            open: None,
+            failed_at: None,
+        })))
     }
 
     /// Returns the answer to `question` from a batch, or else the result of the request `alone`.
-    /// The batch is sent with the function `together` of its first call.
+    /// The batch is sent with the function `together` of one of its calls.
     pub async fn ask(
         self: &Arc<Self>,
         question: Q,
         together: SendBatch<Q, A>,
         alone: BoxFuture<'_, A>,
     ) -> A {
-        match self.join(question, together).await {
-            Ok(Reply::Answer(answer)) => answer,
-            Ok(Reply::Alone(_in_flight)) => alone.await,
+        let (reply, receiver) = oneshot::channel();
+        if let Some(batch) = self.join((question, reply)) {
+            yield_now().await;
+            self.send(self.close(&batch), together);
+        }
+
+        match receiver.await {
+            Ok(answer) => answer,
             Err(_unanswered) => alone.await,
         }
     }
 
-    fn join(
-        self: &Arc<Self>,
-        question: Q,
-        together: SendBatch<Q, A>,
-    ) -> oneshot::Receiver<Reply<A>> {
-        let (reply, receiver) = oneshot::channel();
-        let mut state = lock(&self.state);
+    /// Adds `call` to the open batch and returns that, unless batching has paused.
+    fn join(&self, call: Call<Q, A>) -> Option<Batch<Q, A>> {
+        let mut state = lock(&self.0);
         if state.failed_at.is_some_and(|at| at.elapsed() < PAUSE) {
-            return receiver;
+            return None;
         }
 
         state.open.take_if(|batch| lock(batch).len() == BATCH_MAX);
-        let State {
-            open, announced, ..
-        } = &mut *state;
-        let batch = open.get_or_insert_with(|| {
-            let batch = Batch::default();
-            let announced = std::mem::take(announced);
-            tokio::spawn(Arc::clone(self).send(Arc::clone(&batch), announced, together));
-            batch
-        });
-        lock(batch).push((question, reply));
-        receiver
+        let batch = state.open.get_or_insert_default();
+        lock(batch).push(call);
+        Some(Arc::clone(batch))
     }
 
-    async fn send(
-        self: Arc<Self>,
-        batch: Batch<Q, A>,
-        announced: Crowd,
-        together: SendBatch<Q, A>,
-    ) {
-        let others = join(self.in_flight.until_empty(), announced.until_empty());
-        let _waited = timeout(self.patience, others).await;
-
-        // Even one caller makes several calls at nearly the same time, but on different threads.
-        let callers = self.callers.len().min(BATCH_MAX);
-        if callers > 1 || callers == 1 && lock(&self.state).was_shared {
-            sleep(GATHER_PER_CALLER * callers as u32).await;
-        } else {
-            yield_now().await;
-        }
-
-        let in_flight = self.in_flight.enter();
-        let (questions, mut replies) = self.close(&batch);
-        if replies.len() < 2 {
-            if let Some(reply) = replies.pop() {
-                reply.send(Reply::Alone(in_flight)).ok();
-            }
-            return;
-        }
-
-        let answers = together(questions).await;
-        if answers.lacks_route && answers.each.iter().all(Option::is_none) {
-            lock(&self.state).failed_at = Some(Instant::now());
-        }
-        for (reply, answer) in replies.into_iter().zip(answers.each) {
-            if let Some(answer) = answer {
-                reply.send(Reply::Answer(answer)).ok();
-            }
-        }
-    }
-
-    /// Stops calls from joining `batch`, and returns those whose callers are still waiting.
-    fn close(&self, batch: &Batch<Q, A>) -> (Vec<Q>, Vec<oneshot::Sender<Reply<A>>>) {
-        let mut state = lock(&self.state);
+    /// Stops calls from joining `batch`, and returns those whose callers are still waiting. It
+    /// returns none if another call has closed the batch.
+    fn close(&self, batch: &Batch<Q, A>) -> Vec<Call<Q, A>> {
+        let mut state = lock(&self.0);
         state.open.take_if(|open| Arc::ptr_eq(open, batch));
 
         let mut calls = std::mem::take(&mut *lock(batch));
         calls.retain(|(_, reply)| !reply.is_closed());
-        state.was_shared = calls.len() > 1;
-        calls.into_iter().unzip()
+        calls
+    }
+
+    fn send(self: &Arc<Self>, calls: Vec<Call<Q, A>>, together: SendBatch<Q, A>) {
+        if calls.len() < 2 {
+            return;
+        }
+
+        // A separate task sends the batch, because the caller that closed it may not be polled.
+        let batcher = Arc::clone(self);
+        tokio::spawn(async move {
+            let (questions, replies): (Vec<_>, Vec<_>) = calls.into_iter().unzip();
+            let answers = together(questions).await;
+            if answers.lacks_route && answers.each.iter().all(Option::is_none) {
+                lock(&batcher.0).failed_at = Some(Instant::now());
+            }
+
+            for (reply, answer) in replies.into_iter().zip(answers.each) {
+                if let Some(answer) = answer {
+                    reply.send(answer).ok();
+                }
+            }
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
-
     use futures_util::FutureExt;
     use futures_util::future::join_all;
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(50);
     const NO_ROUTE: usize = 99;
 
     /// Returns the size of the batch that has answered `number`, or 1 if it was asked alone. A
@@ -246,19 +168,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_calls_share_batches_and_the_unanswered_ask_alone() {
-        let batcher = Batcher::new(PATIENCE, Crowd::default());
+        let batcher = Batcher::new();
         let start = Instant::now();
         assert_eq!(ask(&batcher, 0).await, 1);
-        assert_eq!(start.elapsed(), Duration::ZERO);
 
         assert_eq!(ask_all(&batcher, &[0, 1, 2]).await, [3, 1, 3]);
         let sizes = ask_all(&batcher, &[0; BATCH_MAX + 2]).await;
         assert_eq!(sizes, [&[BATCH_MAX; BATCH_MAX][..], &[2, 2]].concat());
+
+        // The paused clock advances only if something waits for a timer.
+        assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
     async fn batching_pauses_only_if_the_members_lack_the_route() {
-        let batcher = Batcher::new(PATIENCE, Crowd::default());
+        let batcher = Batcher::new();
         assert_eq!(ask_all(&batcher, &[1, 3]).await, [1, 1]);
         assert_eq!(ask_all(&batcher, &[0, NO_ROUTE]).await, [2, 1]);
         assert_eq!(ask_all(&batcher, &[0, 2]).await, [2, 2]);
@@ -286,31 +210,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_waits_for_an_announced_call_but_only_once() {
-        let batcher = Batcher::new(PATIENCE, Crowd::default());
-        let announcement = batcher.announce();
-        let late = async {
-            tokio::time::advance(PATIENCE / 2).await;
-            drop(announcement);
-            ask(&batcher, 2).await
-        };
-        assert_eq!(join(ask(&batcher, 0), late).await, (2, 2));
+    async fn a_call_that_is_not_polled_delays_no_other() {
+        let batcher = Batcher::new();
+        let mut neglected = ask(&batcher, 0).boxed();
+        assert_eq!((&mut neglected).now_or_never(), None);
 
-        let _never_made = batcher.announce();
-        let start = Instant::now();
-        assert_eq!([ask(&batcher, 0).await, ask(&batcher, 0).await], [1, 1]);
-        assert_eq!(start.elapsed(), PATIENCE);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_hanging_request_delays_later_calls_only_briefly() {
-        let batcher = Batcher::new(PATIENCE, Crowd::default());
-        let never = Box::new(|_| pending().boxed());
-        let mut hanging = batcher.ask(0, never, pending().boxed()).boxed();
-        assert!(timeout(PATIENCE, &mut hanging).await.is_err());
-
-        let start = Instant::now();
-        assert_eq!(ask_all(&batcher, &[0, 2]).await, [2, 2]);
-        assert_eq!(start.elapsed(), PATIENCE);
+        assert_eq!(ask_all(&batcher, &[0, 2]).await, [3, 3]);
+        assert_eq!(neglected.await, 3);
     }
 }

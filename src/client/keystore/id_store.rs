@@ -14,6 +14,7 @@ pub trait IdStore: Debug + RefUnwindSafe + Send + Sync {
     /// Returns the transaction that is saved under `name`, or why it cannot be read.
     fn get(&self, name: &Digest) -> Result<Option<Kept>, String>;
 
-    /// Saves `kept` for at least a day, and waits until that is durable.
-    fn put<'a>(&'a self, name: &'a Digest, kept: &'a Kept) -> BoxFuture<'a, Result<(), String>>;
+    /// Saves each transaction of `batch` under its name for at least a day, and waits until all of
+    /// them are durable. None of them is sent before that.
+    fn put_all<'a>(&'a self, batch: &'a [(Digest, Kept)]) -> BoxFuture<'a, Result<(), String>>;
 }

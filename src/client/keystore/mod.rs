@@ -233,21 +233,33 @@ impl Keystore {
         Ok(kept.unwrap_or(fresh))
     }
 
-    /// Like [`Keystore::keep`], but uses the program's own store if it has given one.
-    pub(crate) async fn save(
+    /// Like [`Keystore::keep`] for each of `fresh`, but uses the program's own store if it has
+    /// given one.
+    pub(crate) async fn save_all(
         &self,
         chain: &Digest,
         client: &PublicKey,
-        fresh: Kept,
+        fresh: Vec<Kept>,
         height: Height,
-    ) -> Result<Kept, ClientError> {
+    ) -> Result<Vec<Kept>, ClientError> {
         let Some(store) = &self.id_store else {
-            return self.keep(chain, client, fresh, height);
+            let keep = |fresh| self.keep(chain, client, fresh, height);
+            return fresh.into_iter().map(keep).collect();
         };
 
-        let name = name_in_store(chain, client, &fresh.id);
-        store.put(&name, &fresh).await.map_err(store_failed)?;
-        Ok(fresh)
+        let with_name = |kept: Kept| (name_in_store(chain, client, &kept.id), kept);
+        let batch = Vec::from_iter(fresh.into_iter().map(with_name));
+        store.put_all(&batch).await.map_err(store_failed)?;
+        Ok(batch.into_iter().map(|(_, kept)| kept).collect())
+    }
+
+    /// Returns whether `other` saves its transactions in the same place.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        match (&self.id_store, &other.id_store) {
+            (Some(own), Some(other)) => Arc::ptr_eq(own, other),
+            (None, None) => self.folder == other.folder,
+            (Some(_), None) | (None, Some(_)) => false,
+        }
     }
 
     /// Returns the private directory for files of one `kind` about `chain`, which it creates.

@@ -30,9 +30,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::*;
+use crate::write::queue::Job;
 use crate::write::resend_timer::{ResendTimer, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use crate::write::route::Submission;
-use crate::write::session::{GroupBounds, Job, take_group};
+use crate::write::session::{GroupBounds, take_group};
 
 /// Ready `ms` milliseconds later by the tests' own clock, which is paused and jumps.
 async fn later(ms: u64) {
@@ -493,6 +494,7 @@ fn job(wait: Wait, bytes: usize) -> Job {
         check: None,
         wait,
         keeps_order: false,
+        id: None,
         reply: oneshot::channel().0,
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use super::*;
-use crate::write::ids::IN_FLIGHT_MAX;
+use crate::unstable::{IdStore, with_id_store};
 use crate::write::missing_proofs::AnswersWithProofs;
 use crate::write::result_quorum::ResultQuorum;
+use crate::write::session::REQUESTS_WITH_IDS_MAX;
 
 const CORRECT: [Acts; 4] = [Acts::After(5); 4];
 
@@ -47,7 +48,7 @@ async fn many_writes_with_ids_take_turns_without_timing_out() {
     });
 
     // Three rounds take longer than the timeout.
-    let ids = Vec::from_iter((0..=2 * IN_FLIGHT_MAX).map(|number| number.to_string()));
+    let ids = Vec::from_iter((0..=2 * REQUESTS_WITH_IDS_MAX).map(|number| number.to_string()));
     let writes = ids
         .iter()
         .map(|id| client.submit_named(&keystore, id, OPERATION, Wait::Durable));
@@ -59,7 +60,40 @@ async fn many_writes_with_ids_take_turns_without_timing_out() {
     let first_answer_at = sent[0].2 + Duration::from_secs(4);
     let early = sent.iter().filter(|(_, _, at)| *at < first_answer_at);
     let groups = BTreeSet::from_iter(early.map(|(_, bytes, _)| bytes.to_vec()));
-    assert_eq!(groups.len(), IN_FLIGHT_MAX);
+    assert_eq!(groups.len(), REQUESTS_WITH_IDS_MAX);
+}
+
+/// A store whose disk is full.
+#[derive(Debug)]
+struct FullStore;
+
+impl IdStore for FullStore {
+    fn get(&self, _: &Digest) -> Result<Option<Kept>, String> {
+        Ok(None)
+    }
+
+    fn put_all<'a>(&'a self, _: &'a [(Digest, Kept)]) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async {
+            later(1_000).await;
+            Err("the disk is full".into())
+        })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_sent_until_its_bundle_is_saved() {
+    let keystore = with_id_store(Keystore::at("unused"), Arc::new(FullStore));
+    let world = World::new(CORRECT);
+    let client = world.client(Options::default());
+
+    let writes = ["a", "b"].map(|id| client.submit_named(&keystore, id, OPERATION, Wait::Durable));
+    for result in join_all(writes).await {
+        assert!(
+            matches!(result, Err(ClientError::Home { .. })),
+            "{result:?}"
+        );
+    }
+    assert_eq!(world.sent(), []);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,73 +1,102 @@
-//! Sends concurrent writes that have an id as one *bundle*, which shares a request and a proof.
+//! Sends separately signed transactions as one *bundle*, which shares a request and a proof.
 //!
-//! Each write keeps a signature of its own. The proof of a transaction shows everything that was
-//! signed with it, so a shared signature would put one caller's write into another caller's proofs.
-//! A retry must also be able to send its own bytes again without those of other writes.
+//! Each transaction of a bundle can also be sent alone. A retry relies on that, and so does a write
+//! whose bundle the members have refused.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::{BTreeSet, VecDeque};
 
-use consortium_api::{Submitted, Wait};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use consortium_api::Wait;
+use consortium_blocks::{GROUP_TRANSACTIONS_MAX, SignedGroup};
+use consortium_committee::Height;
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::preparation::forget_answers;
-use crate::connect::batcher::{Answers, BATCH_MAX, Batcher};
-use crate::{ClientError, Kept, Shared};
+use super::queue::Job;
+use super::result_quorum::TransactionResult;
+use crate::{ClientError, Shared};
 
-/// A write waits this long for the others that are under way. That is enough for a commit between
-/// near members even under load, and less than one between distant members.
-pub(super) const PATIENCE: Duration = Duration::from_millis(100);
 /// The bytes of a signed group that are not its transactions: a key, a length and a signature.
 pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
+/// The encoding overhead in bytes. A group of transactions adds a count, and each transaction adds
+/// its sequence number, expiry and length.
+pub(super) const GROUP_BYTES: usize = 8;
+pub(super) const TRANSACTION_BYTES: usize = 24;
 
-/// The writes that are waiting to be sent, each with the start of its timeout.
-pub(super) type Bundles = Arc<Batcher<(Kept, Instant), Result<Submitted, ClientError>>>;
+/// The signed transactions of one request.
+pub(super) struct Bundle {
+    /// One group, or several that each have one transaction.
+    pub(super) groups: Vec<SignedGroup>,
+    /// The sequence number of each transaction.
+    pub(super) sequences: Vec<u64>,
+    /// The expiry of each transaction if they have ids, and otherwise nothing.
+    pub(super) id_expiries: Vec<Height>,
+}
+
+/// Returns whether `job` may share a request with others. A repeated transaction has its result in
+/// an earlier block, and so would not share their proof.
+pub(super) fn may_join_bundle(job: &Job) -> bool {
+    match &job.id {
+        Some(id) => id.saved.is_none() && job.wait == Wait::Durable,
+        None => !job.keeps_order,
+    }
+}
+
+/// Returns how many jobs at the front of `waiting` are sent as one bundle, which is at least one.
+pub(super) fn bundle_length(waiting: &VecDeque<Job>, bytes_max: usize) -> usize {
+    let Some(first) = waiting.front() else {
+        return 0;
+    };
+
+    let mut bytes = 0;
+    let mut ids = BTreeSet::new();
+    let mut length = 0;
+    for job in waiting.iter().take(GROUP_TRANSACTIONS_MAX) {
+        bytes += GROUP_FRAME_BYTES + GROUP_BYTES + TRANSACTION_BYTES + job.operation.len();
+        if bytes > bytes_max || job.wait != first.wait || !may_join_bundle(job) {
+            break;
+        }
+
+        // One keystore saves the whole bundle, and can save only one transaction for an id.
+        if let (Some(own), Some(first)) = (&job.id, &first.id)
+            && (!own.keystore.is_same(&first.keystore) || !ids.insert(&own.id))
+        {
+            break;
+        }
+        length += 1;
+    }
+    length.max(1)
+}
 
 impl Shared {
-    /// Sends `kept` with other writes and waits until it is durable, or else runs `alone`.
-    pub(super) async fn send_in_bundle(
-        self: &Arc<Self>,
-        kept: &Kept,
+    /// Sends `bundle`, and returns the result of each transaction. The timeout counts from `start`.
+    pub(super) async fn send_bundle(
+        &self,
+        bundle: Bundle,
+        wait: Wait,
         start: Instant,
-        alone: BoxFuture<'_, Result<Submitted, ClientError>>,
-    ) -> Result<Submitted, ClientError> {
-        // A custom transport expects one group in each request.
-        let bytes = GROUP_FRAME_BYTES + kept.group.bytes.len();
-        let is_small = bytes <= self.bounds.group_bytes_max() / BATCH_MAX;
-        if !is_small || self.link().transport.doors().is_empty() {
-            return alone.await;
+    ) -> Vec<TransactionResult> {
+        let sequences = &bundle.sequences;
+        let id_expiries = &bundle.id_expiries;
+        let mut submission = self.bundle(bundle.groups, wait, start);
+        submission.id_expiry = id_expiries.iter().copied().max();
+
+        let results = self.send(&submission, sequences.clone()).await;
+        if submission.groups.len() == 1 {
+            return results;
         }
 
-        let shared = Arc::clone(self);
-        let together = move |writes| shared.send_bundle(writes).boxed();
-        let write = (kept.clone(), start);
-        let result = self.bundles.ask(write, Box::new(together), alone).await;
-        forget_answers();
-        result
-    }
-
-    async fn send_bundle(
-        self: Arc<Self>,
-        writes: Vec<(Kept, Instant)>,
-    ) -> Answers<Result<Submitted, ClientError>> {
-        let starts = writes.iter().map(|(_, start)| *start);
-        let start = starts.min().unwrap_or_else(Instant::now);
-        let groups = Vec::from_iter(writes.iter().map(|(kept, _)| kept.group.clone()));
-        let mut submission = self.bundle(groups, Wait::Durable, start);
-        submission.id_expiry = writes.iter().map(|(kept, _)| kept.expiry).max();
-
-        let sequences = Vec::from_iter(writes.iter().map(|(kept, _)| kept.sequence));
-        let results = self.send(&submission, sequences).await;
-        let answers = results.into_iter().map(|result| match result {
-            // The refusal may concern the bundle, or another write in it.
-            Err(ClientError::Refused { .. }) => None,
-            result => Some(result.map(|submitted| *submitted)),
-        });
-        Answers {
-            each: answers.collect(),
-            lacks_route: false,
-        }
+        // A refusal may concern the bundle, or another write in it. The same bytes execute only
+        // once.
+        let groups = &submission.groups;
+        let settle = |(index, result): (usize, TransactionResult)| async move {
+            if !matches!(result, Err(ClientError::Refused { .. })) {
+                return result;
+            }
+            let mut alone = self.submission(groups[index].clone(), wait, start);
+            alone.id_expiry = id_expiries.get(index).copied();
+            let mut again = Box::pin(self.send(&alone, [sequences[index]])).await;
+            again.pop().unwrap_or(result)
+        };
+        join_all(results.into_iter().enumerate().map(settle)).await
     }
 }

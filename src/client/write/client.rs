@@ -3,6 +3,7 @@
 //! The other modules of `write` add their steps to these types, and higher layers add the calls
 //! that read.
 
+use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,21 +13,22 @@ use consortium_api::{Submitted, Wait};
 use consortium_blocks::{Bounds, Genesis, Parameters, SignedGroup, codec};
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
-use tokio::sync::{mpsc, oneshot, watch};
+use futures_util::future::join;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::block_pace::BlockPace;
 use super::ledger_height::LastSurvey;
 use super::link::Link;
-use super::preparation::forget_answers;
+use super::queue::{Job, Queue};
 use super::result_quorum::{ResultQuorum, TransactionResult};
 use super::route::{Submission, route};
 use super::safeguard::{Safeguard, needs_safeguard};
-use super::session::{Job, Session};
+use super::session::Session;
 use super::warnings::Warnings;
 use super::{bundles, dry_runs, former_keys, ids};
 use crate::connect::DEFAULT_LIMIT;
-use crate::connect::batcher::{Batcher, Crowd};
+use crate::connect::batcher::Batcher;
 use crate::{
     AskError, ClientError, Discovery, HttpTransport, Keystore, Members, Transport, TrustRoot, lock,
 };
@@ -91,11 +93,7 @@ pub struct Shared {
     pub parameters: Parameters,
     /// The key that signs.
     pub secret: SecretKey,
-    pub(super) id_turns: ids::Turns,
-    /// The writes that are being prepared or sent.
-    pub writes: Crowd,
     pub(super) dry_runs: dry_runs::DryRuns,
-    pub(super) bundles: bundles::Bundles,
     /// The ledger's size limits.
     pub bounds: Bounds,
     /// The client's settings.
@@ -126,7 +124,7 @@ pub struct Shared {
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
-    pub(super) queue: mpsc::Sender<Job>,
+    pub(super) queue: Queue,
     pub(super) safeguard: Option<Arc<dyn Safeguard>>,
 }
 
@@ -151,7 +149,6 @@ impl Client {
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
 
-        let writes = Crowd::default();
         let shared = Arc::new(Shared {
             link: Mutex::new(Link::new(transport, &rules, &secret.public())),
             needs_safeguard: needs_safeguard(&rules, parameters),
@@ -160,11 +157,7 @@ impl Client {
             rules,
             parameters: parameters.clone(),
             secret,
-            id_turns: ids::Turns::new(),
-            dry_runs: Batcher::new(dry_runs::PATIENCE, writes.clone()),
-            // Every write announces its submission.
-            bundles: Batcher::new(bundles::PATIENCE, Crowd::default()),
-            writes,
+            dry_runs: Batcher::new(),
             bounds: parameters.bounds(),
             options,
             height: AtomicU64::new(0),
@@ -176,8 +169,8 @@ impl Client {
             former_keys: Default::default(),
         });
 
-        let (queue, jobs) = mpsc::channel(QUEUE_MAX);
-        tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
+        let (queue, inbox) = Queue::new();
+        tokio::spawn(Session::new(Arc::clone(&shared), inbox).run());
         Self {
             shared,
             queue,
@@ -238,10 +231,8 @@ impl Client {
     /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
     /// execute. Use [`Client::submit_named`] if you need to retry safely.
     pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
-        let receiver = self.queue_job(operation, wait, false).await?;
-        let submitted = receiver.await.map_err(|_| ClientError::Closed)?;
-        forget_answers();
-        Ok(*submitted?)
+        let (job, result) = self.job(operation, wait, false)?;
+        Ok(*self.queue.run(job, result).await?)
     }
 
     /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
@@ -252,15 +243,18 @@ impl Client {
         operation: Bytes,
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
-        self.queue_job(operation, wait, true).await
+        let (job, result) = self.job(operation, wait, true)?;
+        self.queue.push(job).await?;
+        Ok(result)
     }
 
-    async fn queue_job(
+    /// Returns a job without an id, and the receiver of its result.
+    fn job(
         &self,
         operation: Bytes,
         wait: Wait,
         keeps_order: bool,
-    ) -> Result<oneshot::Receiver<TransactionResult>, ClientError> {
+    ) -> Result<(Job, oneshot::Receiver<TransactionResult>), ClientError> {
         self.shared.check_length(&operation)?;
         let check = self.begin_check(&operation)?;
 
@@ -270,13 +264,10 @@ impl Client {
             check,
             wait,
             keeps_order,
+            id: None,
             reply,
         };
-        self.queue
-            .send(job)
-            .await
-            .map_err(|_| ClientError::Closed)?;
-        Ok(receiver)
+        Ok((job, receiver))
     }
 
     /// Submits `operation` with the idempotency key `id`.
@@ -286,8 +277,8 @@ impl Client {
     /// key and `keystore`, where the signed transaction is saved, but may otherwise execute again.
     /// `docs/use/clients.md` has the details.
     ///
-    /// Concurrent calls share their requests, and a client and its clones send at most 64 calls at
-    /// once. Further calls wait, and do not time out while the members answer the earlier ones.
+    /// Concurrent calls share their requests. A call that waits for earlier ones does not time out
+    /// while the members answer those.
     ///
     /// # Errors
     ///
@@ -303,22 +294,19 @@ impl Client {
         operation: Bytes,
         wait: Wait,
     ) -> Result<Submitted, ClientError> {
-        let shared = &self.shared;
         let start = Instant::now();
-        shared.check_length(&operation)?;
+        self.shared.check_length(&operation)?;
 
-        let write = async {
-            self.check(&operation).await?;
-            let turns = &shared.id_turns;
-            let (_permit, start) = turns.wait(start, shared.options.limit).await?;
-            let result = shared
-                .send_with_id(keystore, id, operation, wait, start)
-                .await;
-            turns.note(&result);
-            result
-        };
-        self.preparing(true, Box::pin(write)).await
+        let check = self.check(&operation);
+        self.shared.beside_survey(Some(start), check).await?;
+        Box::pin(self.send_with_id(keystore, id, operation, wait, start)).await
     }
+}
+
+/// Waits until the next of the submissions that are under way has its result, if there are any.
+/// Writes that arrive until then would have to wait anyway, and can be prepared together.
+pub async fn next_result(client: &Client) {
+    client.queue.next_result().await;
 }
 
 /// Returns the state of `client`, through which a caller can sign without any check.
@@ -386,6 +374,31 @@ impl Shared {
         seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) || self.link().needs_distances()
     }
 
+    /// Runs `work`, and uses the same round trip to ask for what signing will need. If a write
+    /// with an id is to be signed, `id_began_at` is the time at which it began.
+    pub async fn beside_survey<T>(
+        self: &Arc<Self>,
+        id_began_at: Option<Instant>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        // A failure is reported by the step that needs the answer.
+        let survey = async {
+            match id_began_at {
+                Some(began_at) => {
+                    drop(join(self.height_for_id(began_at), self.listed_keys()).await)
+                }
+                None => drop(self.refresh_height().await),
+            }
+            pending().await
+        };
+
+        tokio::select! {
+            biased;
+            result = work => result,
+            never = survey => never,
+        }
+    }
+
     /// Returns the time that remains for a call that began at `start`.
     pub(crate) fn time_left(&self, start: Instant) -> Duration {
         self.options.limit.saturating_sub(start.elapsed())
@@ -437,7 +450,6 @@ impl Shared {
             result_quorum,
         )
         .await;
-        forget_answers();
 
         let Some(height) = results
             .iter()

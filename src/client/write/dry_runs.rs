@@ -15,8 +15,6 @@ use crate::connect::member_api::parse;
 use crate::read::withheld::since;
 use crate::{Api, AskError, ClientError, Shared};
 
-/// A dry run waits this long for an earlier one, which is little beside a distant round trip.
-pub(super) const PATIENCE: Duration = Duration::from_millis(5);
 /// The time after which the operations of a batch are tried alone instead.
 const BATCH_LIMIT: Duration = Duration::from_secs(2);
 /// The room for the signer and the names of the fields in one request.

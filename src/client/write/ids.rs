@@ -19,25 +19,22 @@
 //! can hold back the first attempt until it has the second. `docs/use/clients.md` states the
 //! guarantee and its limits.
 
-use std::pin::pin;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::{ProblemCode, Submitted, Wait};
-use consortium_blocks::{SignedGroup, Transaction};
+use consortium_blocks::{Feature, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, sha256};
 use futures_util::future::try_join;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use super::preparation::{height_needed_since, withdraw_announcement};
 use super::probe::Recalled;
+use super::queue::{Job, JobId};
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
-use crate::error::timed_out;
-use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, lock, sequence_of};
+use crate::{Client, ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
 
 /// The number of blocks to which an expiry is rounded up. It makes members remember a transaction
 /// for a tenth longer on average.
@@ -51,69 +48,6 @@ pub const STALE_EPOCH_CODE: u16 = 18;
 
 /// How often a confidential write is sealed if new epochs keep overtaking it.
 pub const ATTEMPTS_MAX: u32 = 3;
-
-/// The most writes with an id that a client has in flight. One that is not in a bundle occupies a
-/// connection until it commits, and a member serves 256 connections for all of its clients.
-pub(crate) const IN_FLIGHT_MAX: usize = 64;
-
-/// Makes writes with an id wait, in the order of their arrival, while too many are in flight.
-pub(crate) struct Turns {
-    permits: Semaphore,
-    /// When the members last answered such a write.
-    answered_at: Mutex<Instant>,
-}
-
-impl Turns {
-    pub(super) fn new() -> Self {
-        Self {
-            permits: Semaphore::new(IN_FLIGHT_MAX),
-            answered_at: Mutex::new(Instant::now()),
-        }
-    }
-
-    /// Waits for a turn, and returns it with the time from which the write's timeout counts.
-    ///
-    /// The timeout restarts whenever an earlier write is answered. A long queue is therefore no
-    /// error, but all of it fails within one `limit` if the members stop answering.
-    pub(super) async fn wait(
-        &self,
-        start: Instant,
-        limit: Duration,
-    ) -> Result<(SemaphorePermit<'_>, Instant), ClientError> {
-        if let Ok(permit) = self.permits.try_acquire() {
-            return Ok((permit, start));
-        }
-
-        withdraw_announcement();
-        let mut acquire = pin!(self.permits.acquire());
-        loop {
-            let left = limit.saturating_sub(self.restarted(start).elapsed());
-            if left.is_zero() {
-                let reason = "earlier writes with an id got no response, so this one was not sent";
-                return Err(timed_out(limit, reason));
-            }
-            if let Ok(permit) = timeout(left, acquire.as_mut()).await {
-                let permit = permit.map_err(|_| ClientError::Closed)?;
-                return Ok((permit, self.restarted(start)));
-            }
-        }
-    }
-
-    /// Records how a write has ended. Call it before the write gives up its turn.
-    pub(super) fn note(&self, result: &Result<Submitted, ClientError>) {
-        let is_unanswered = matches!(
-            result,
-            Err(ClientError::TimedOut { .. } | ClientError::Unreachable { .. })
-        );
-        if !is_unanswered {
-            *lock(&self.answered_at) = Instant::now();
-        }
-    }
-
-    fn restarted(&self, start: Instant) -> Instant {
-        start.max(*lock(&self.answered_at))
-    }
-}
 
 /// Returns the step of expiries on a ledger. It takes at most half of the margin of 10% that a
 /// transaction's lifetime leaves below the ledger's maximum. The ledger computes the same step.
@@ -131,7 +65,7 @@ impl Shared {
 
     /// Returns the expiry for a new transaction with an id. A lifetime below one step is a deadline
     /// that rounding would more than double, so it stays unmarked.
-    fn expiry_with_id(&self) -> Height {
+    pub(super) fn expiry_with_id(&self) -> Height {
         let blocks = self.options.expiry_blocks;
         let step = self.expiry_step_blocks;
         let earliest = self.known_height().plus(blocks);
@@ -150,78 +84,19 @@ impl Shared {
         rounded.map_or(earliest, Height)
     }
 
-    /// Sends the transaction that is saved under `id`, after signing and saving it if necessary.
-    pub(crate) async fn send_with_id(
+    /// Updates the height for a write with an id that began at `began_at`.
+    ///
+    /// Earlier formats remember an id only until its expiry, so they need a height that is not
+    /// lower than the one that another machine's attempt has used.
+    pub(super) async fn height_for_id(
         self: &Arc<Self>,
-        keystore: &Keystore,
-        id: &str,
-        operation: Bytes,
-        wait: Wait,
-        start: Instant,
-    ) -> Result<Submitted, ClientError> {
-        if id.is_empty() || id.len() > ID_BYTES_MAX {
-            return Err(ClientError::TooLong {
-                what: "an id",
-                bytes: id.len(),
-                most: ID_BYTES_MAX,
-            });
+        began_at: Instant,
+    ) -> Result<(), ClientError> {
+        let genesis = self.rules.genesis();
+        if genesis.is_some_and(|genesis| genesis.rules().has(Feature::LastingIds)) {
+            return self.refresh_height().await;
         }
-
-        let chain = self.rules.chain();
-        let client = self.secret.public();
-        let digest = Digest::of(Domain::Operation, &operation);
-        let earlier = keystore.kept(chain, &client, id)?;
-        let is_repeated = earlier.is_some();
-
-        let height = async {
-            if is_repeated {
-                return Ok(());
-            }
-            self.height_for_id(height_needed_since()).await
-        };
-        let former = self.result_of_former_key(id, &operation, start);
-        if let ((), Some(first)) = try_join(height, former).await? {
-            return Ok(first);
-        }
-
-        let kept = match earlier {
-            Some(kept) => kept,
-            None => {
-                let fresh = self.sign_with_id(id, operation.clone(), self.expiry_with_id());
-                let height = self.known_height();
-                keystore.save(chain, &client, fresh, height).await?
-            }
-        };
-        if kept.operation != digest || kept.group.client != client {
-            return self.recalled_or(ClientError::Conflict, id, operation).await;
-        }
-
-        withdraw_announcement();
-        let expiry = kept.expiry;
-        let alone = Box::pin(self.send_signed(kept.clone(), is_repeated, wait, start));
-        let sent = if is_repeated || wait != Wait::Durable {
-            alone.await
-        } else {
-            self.send_in_bundle(&kept, start, alone).await
-        };
-        let refusal = match sent {
-            Err(error) if error.has_code(ProblemCode::IdInUse) => error,
-            result => return result,
-        };
-
-        // A former key has executed the same operation, and the ledger cannot see with which id.
-        // These rare steps have large futures.
-        let is_complete = Box::pin(self.refresh_former_keys(start)).await?;
-        if let Some(first) = Box::pin(self.result_of_former_key(id, &operation, start)).await? {
-            return Ok(first);
-        }
-        if !is_complete {
-            return Err(refusal);
-        }
-
-        // This expiry confirms that the id is new. It is not saved, so that a retry looks again.
-        let confirmed = self.sign_with_id(id, operation, expiry.minus(1));
-        Box::pin(self.send_signed(confirmed, is_repeated, wait, start)).await
+        self.ask_height_since(began_at).await
     }
 
     /// Returns the answer to a write whose id a former key has used.
@@ -242,24 +117,6 @@ impl Shared {
         };
         let first = self.recalled_or(error, id, operation.clone()).await?;
         Ok(Some(first))
-    }
-
-    async fn send_signed(
-        self: &Arc<Self>,
-        kept: Kept,
-        is_repeated: bool,
-        wait: Wait,
-        start: Instant,
-    ) -> Result<Submitted, ClientError> {
-        let mut submission = self.submission(kept.group, wait, start);
-        submission.id_expiry = Some(kept.expiry);
-        let mut results = self.send(&submission, [kept.sequence]).await;
-        match results.pop().ok_or(ClientError::Closed)? {
-            Err(ClientError::Refused { problem }) if is_repeated && is_denial(&problem) => {
-                Err(denied_too_late(start.elapsed(), &problem))
-            }
-            result => Ok(*result?),
-        }
     }
 
     /// Answers a write that must not be signed, because its id is already in the keystore or under
@@ -287,6 +144,107 @@ impl Shared {
         let transactions = std::slice::from_ref(&transaction);
         let group = SignedGroup::sign(self.rules.chain(), &self.secret, transactions);
         Kept::new(id, &transaction, group)
+    }
+}
+
+impl Client {
+    /// Sends the transaction that is saved under `id`, after signing and saving it if necessary.
+    pub(super) async fn send_with_id(
+        &self,
+        keystore: &Keystore,
+        id: &str,
+        operation: Bytes,
+        wait: Wait,
+        start: Instant,
+    ) -> Result<Submitted, ClientError> {
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(ClientError::TooLong {
+                what: "an id",
+                bytes: id.len(),
+                most: ID_BYTES_MAX,
+            });
+        }
+
+        let shared = &self.shared;
+        let find_saved = || keystore.kept(shared.rules.chain(), &self.public(), id);
+        let saved = find_saved()?;
+        let is_repeated = saved.is_some();
+
+        let height = async {
+            if is_repeated {
+                return Ok(());
+            }
+            shared.height_for_id(start).await
+        };
+        let former = shared.result_of_former_key(id, &operation, start);
+        if let ((), Some(first)) = try_join(height, former).await? {
+            return Ok(first);
+        }
+
+        let send = |saved: Option<Kept>| {
+            let id = JobId {
+                id: id.to_owned(),
+                keystore: keystore.clone(),
+                saved,
+                start,
+            };
+            self.run_with_id(id, operation.clone(), wait, is_repeated)
+        };
+        let refusal = match send(saved).await {
+            Err(error) if error == ClientError::Conflict => error,
+            Err(error) if error.has_code(ProblemCode::IdInUse) => error,
+            result => return result,
+        };
+
+        let Some(saved) = find_saved()? else {
+            return Err(refusal);
+        };
+        if saved.operation != Digest::of(Domain::Operation, &operation) {
+            return shared.recalled_or(refusal, id, operation.clone()).await;
+        }
+        if refusal == ClientError::Conflict {
+            return Err(refusal);
+        }
+
+        // A former key has executed the same operation, and the ledger cannot see with which id.
+        // These rare steps have large futures.
+        let is_complete = Box::pin(shared.refresh_former_keys(start)).await?;
+        if let Some(first) = Box::pin(shared.result_of_former_key(id, &operation, start)).await? {
+            return Ok(first);
+        }
+        if !is_complete {
+            return Err(refusal);
+        }
+
+        // This expiry confirms that the id is new. It is not saved, so that a retry looks again.
+        let confirmed = shared.sign_with_id(id, operation.clone(), saved.expiry.minus(1));
+        send(Some(confirmed)).await
+    }
+
+    /// Has the session sign, save and send `operation`, or send what `id` has as saved.
+    async fn run_with_id(
+        &self,
+        id: JobId,
+        operation: Bytes,
+        wait: Wait,
+        is_repeated: bool,
+    ) -> Result<Submitted, ClientError> {
+        let start = id.start;
+        let (reply, result) = oneshot::channel();
+        let job = Job {
+            operation,
+            check: None,
+            wait,
+            keeps_order: false,
+            id: Some(Box::new(id)),
+            reply,
+        };
+        match self.queue.run(job, result).await {
+            Err(ClientError::Refused { problem }) if is_repeated && is_denial(&problem) => {
+                Err(denied_too_late(start.elapsed(), &problem))
+            }
+            result => Ok(*result?),
+        }
     }
 }
 

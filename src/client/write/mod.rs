@@ -1,8 +1,9 @@
 //! Signs and submits operations, and waits until their outcome is known.
 //!
 //! `client` defines the client and its state, to which the other modules add their steps.
-//! An operation passes `safeguard`, joins a signed group in `session`, and is sent by `route` until
-//! `result_quorum` accepts its result. `ids` makes a retry safe, with the help of `former_keys`
+//! An operation passes `safeguard`, and waits in the `queue` of the `session`. That task takes all
+//! waiting operations, has `signing` sign and save them, and lets `route` send them until
+//! `result_quorum` accepts their results. `ids` makes a retry safe, with the help of `former_keys`
 //! after a change of keys, and of `probe` if the retry must not be signed.
 
 pub(crate) mod block_pace;
@@ -19,9 +20,9 @@ pub(crate) mod liveness;
 pub(crate) mod member_order;
 pub(crate) mod missing_proofs;
 pub(crate) mod plain;
-pub(crate) mod preparation;
 pub(crate) mod probe;
 pub(crate) mod prove;
+pub(crate) mod queue;
 pub(crate) mod resend_timer;
 pub(crate) mod result_quorum;
 pub(crate) mod revocation;
@@ -29,4 +30,5 @@ pub(crate) mod route;
 pub(crate) mod safeguard;
 pub(crate) mod session;
 pub(crate) mod shared_signatures;
+pub(crate) mod signing;
 pub(crate) mod warnings;

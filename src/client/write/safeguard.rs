@@ -21,7 +21,7 @@ use consortium_membership::register::is_own;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::session::Job;
+use super::queue::Job;
 use crate::error::invalid;
 use crate::{Client, ClientError, Shared, TrustRoot};
 

@@ -1,49 +1,33 @@
-//! The client's background task, which lets concurrent submissions share their requests.
+//! The client's background task, which signs and sends all its transactions.
 //!
-//! The number of requests in flight is limited. Below that limit, a submission is sent at once.
-//! Otherwise it is queued, and the queued submissions are later sent together. A request stays
-//! within the size limits, and contains only submissions that wait for the same stage, such as
-//! "durable".
+//! If no request is in flight, a job is sent at once. Otherwise it waits, and the waiting jobs are
+//! later signed and sent together. A request stays within the size limits, and contains only jobs
+//! that wait for the same stage, such as "durable".
 //!
-//! Invariants:
-//! - Transactions share a signature only if the caller has asked for groups, because the proof of
-//!   one shows the others. Tested by `concurrent_puts_share_a_proof_only_on_request`.
+//! Jobs without an id may have to keep their order, so [`Options`](crate::Options) limits their
+//! requests. Jobs with an id have no order and wait in a list of their own. They wait only in order
+//! to share a request, so one that has no room for more leaves at once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use consortium_api::Wait;
-use consortium_blocks::{GROUP_TRANSACTIONS_MAX, SignedGroup, Transaction};
+use consortium_blocks::GROUP_TRANSACTIONS_MAX;
+use consortium_crypto::{Digest, Domain};
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use rand::rngs::ChaCha12Rng;
-use rand::{Rng, SeedableRng};
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::bundles::GROUP_FRAME_BYTES;
+use super::bundles::{Bundle, GROUP_BYTES, TRANSACTION_BYTES, bundle_length, may_join_bundle};
+use super::queue::{Inbox, Job};
 use super::result_quorum::TransactionResult;
-use super::safeguard::{QueuedCheck, screen};
-use crate::keystore::random_bytes;
-use crate::{ClientError, QUEUE_MAX, Shared};
+use super::safeguard::screen;
+use super::signing::{sign_and_save, sign_without_ids};
+use crate::error::timed_out;
+use crate::{ClientError, Kept, QUEUE_MAX, Shared};
 
-/// The encoding overhead in bytes. A group of transactions adds a count, and each transaction adds
-/// its sequence number, expiry and length.
-const GROUP_BYTES: usize = 8;
-const TRANSACTION_BYTES: usize = 24;
-
-/// A submission, with the channel for its result.
-pub(crate) struct Job {
-    pub(crate) operation: Bytes,
-    /// `None` if the operation needs no further check before it is signed.
-    pub(crate) check: Option<Box<dyn QueuedCheck>>,
-    pub(crate) wait: Wait,
-    /// Whether it must execute in queue order, which a bundle does not guarantee.
-    pub(crate) keeps_order: bool,
-    pub(crate) reply: oneshot::Sender<TransactionResult>,
-}
+/// The most requests with ids that a client has in flight. Each occupies a connection until it
+/// commits, and a member serves 256 connections for all of its clients.
+pub(crate) const REQUESTS_WITH_IDS_MAX: usize = 64;
 
 /// The size limits of a group of transactions that share one signature.
 #[derive(Clone, Copy, Debug)]
@@ -80,174 +64,255 @@ pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Ve
     waiting.drain(..count).collect()
 }
 
-/// Like [`take_group`], for jobs that are signed separately and sent as one bundle.
-fn take_bundle(waiting: &mut VecDeque<Job>, bytes_max: usize) -> Vec<Job> {
-    let Some(wait) = waiting.front().map(|job| job.wait) else {
-        return Vec::new();
-    };
-
-    let mut bytes = 0;
-    let fits = |job: &&Job| {
-        bytes += GROUP_FRAME_BYTES + GROUP_BYTES + TRANSACTION_BYTES + job.operation.len();
-        job.wait == wait && !job.keeps_order && bytes <= bytes_max
-    };
-    let candidates = waiting.iter().take(GROUP_TRANSACTIONS_MAX);
-    let count = candidates.take_while(fits).count().max(1);
-
-    waiting.drain(..count).collect()
+/// The background task of one client.
+pub(super) struct Session {
+    shared: Arc<Shared>,
+    inbox: Inbox,
+    without_ids: VecDeque<Job>,
+    with_ids: VecDeque<Job>,
+    /// Whether a request with ids is in flight that had room for more.
+    is_gathering: bool,
+    /// When the members last answered a request with ids.
+    answered_at: Instant,
 }
 
-/// The background task of one client.
-pub(crate) struct Session {
-    shared: Arc<Shared>,
-    jobs: mpsc::Receiver<Job>,
-    waiting: VecDeque<Job>,
+/// The jobs with ids that leave in one request.
+struct RequestWithIds {
+    jobs: Vec<Job>,
+    has_room: bool,
+    /// The time from which its timeout counts.
+    start: Instant,
+}
+
+/// How a [`RequestWithIds`] has ended.
+struct Ended {
+    had_room: bool,
+    is_answered: bool,
 }
 
 impl Session {
-    pub(crate) fn new(shared: Arc<Shared>, jobs: mpsc::Receiver<Job>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, inbox: Inbox) -> Self {
         Self {
             shared,
-            jobs,
-            waiting: VecDeque::new(),
+            inbox,
+            without_ids: VecDeque::new(),
+            with_ids: VecDeque::new(),
+            is_gathering: false,
+            answered_at: Instant::now(),
         }
     }
 
     /// Runs until every clone of the client has been dropped and all jobs are finished.
-    pub(crate) async fn run(mut self) {
-        let options = &self.shared.options;
-        let in_flight_max = options.groups_under_way_max.max(1);
-        let bounds = GroupBounds {
-            transactions_max: options.group_transactions_max.min(GROUP_TRANSACTIONS_MAX),
-            bytes_max: self.shared.bounds.group_bytes_max(),
-        };
-
-        // A custom transport expects one group in each request.
-        let has_doors = !self.shared.link().transport.doors().is_empty();
-        let sends_bundles = bounds.transactions_max <= 1 && has_doors;
-
-        let mut in_flight = FuturesUnordered::new();
+    pub(super) async fn run(mut self) {
+        let requests_max = self.shared.options.groups_under_way_max.max(1);
+        let mut sending = FuturesUnordered::new();
+        let mut sending_with_ids = FuturesUnordered::new();
         let mut is_open = true;
         loop {
-            while in_flight.len() < in_flight_max && skip_abandoned(&mut self.waiting) {
-                let jobs = if sends_bundles {
-                    take_bundle(&mut self.waiting, bounds.bytes_max)
-                } else {
-                    let bounds = self.suggested(bounds);
-                    take_group(&mut self.waiting, bounds)
-                };
-                let shared = Arc::clone(&self.shared);
-                in_flight.push(sign_and_send(shared, jobs, bounds.transactions_max));
+            self.take_arrivals();
+            while sending.len() < requests_max && skip_abandoned(&mut self.without_ids) {
+                let jobs = self.take_without_ids();
+                sending.push(send_without_ids(Arc::clone(&self.shared), jobs));
             }
-            if !is_open && in_flight.is_empty() {
-                return;
+            while sending_with_ids.len() < REQUESTS_WITH_IDS_MAX
+                && let Some(request) = self.take_with_ids()
+            {
+                sending_with_ids.push(send_with_ids(Arc::clone(&self.shared), request));
+            }
+
+            if sending.is_empty() && sending_with_ids.is_empty() {
+                if !self.inbox.jobs.is_empty() {
+                    continue;
+                }
+                if !is_open {
+                    return;
+                }
             }
 
             tokio::select! {
-                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
-                job = self.jobs.recv(), if is_open && self.waiting.len() < QUEUE_MAX => match job {
-                    Some(job) => {
-                        self.waiting.push_back(job);
-                        self.take_waiting();
-                    }
-                    None => is_open = false,
-                },
+                Some(()) = sending.next(), if !sending.is_empty() => {}
+                Some(ended) = sending_with_ids.next(), if !sending_with_ids.is_empty() => {
+                    self.on_ended(&ended);
+                }
+                woken = self.inbox.wake.recv(), if is_open => is_open = woken.is_some(),
             }
         }
     }
 
-    /// Lowers `bounds` to the size that members suggest while large groups delay other clients.
-    fn suggested(&self, bounds: GroupBounds) -> GroupBounds {
-        let now = Instant::now();
-        let link = self.shared.link();
-        let apis = link.transport.doors().iter();
-        let sizes = apis.filter_map(|api| api.group_size.suggested(now));
-
-        GroupBounds {
-            transactions_max: sizes.fold(bounds.transactions_max, usize::min),
-            ..bounds
+    fn take_arrivals(&mut self) {
+        while self.without_ids.len() + self.with_ids.len() < QUEUE_MAX
+            && let Ok(job) = self.inbox.jobs.try_recv()
+        {
+            match job.id {
+                Some(_) => self.with_ids.push_back(job),
+                None => self.without_ids.push_back(job),
+            }
         }
     }
 
-    /// Moves the jobs from the channel to the queue `waiting`, so that they can share a request.
-    fn take_waiting(&mut self) {
-        while self.waiting.len() < QUEUE_MAX
-            && let Ok(job) = self.jobs.try_recv()
-        {
-            self.waiting.push_back(job);
+    fn take_without_ids(&mut self) -> Vec<Job> {
+        let bytes_max = self.shared.bounds.group_bytes_max();
+        let group_size = self.shared.options.group_transactions_max;
+        let link = self.shared.link();
+        let apis = link.transport.doors();
+
+        // A custom transport expects one group in each request.
+        if group_size <= 1 && !apis.is_empty() {
+            let length = bundle_length(&self.without_ids, bytes_max);
+            return self.without_ids.drain(..length).collect();
+        }
+
+        // Members suggest a smaller size while large groups delay other clients.
+        let now = Instant::now();
+        let sizes = apis.iter().filter_map(|api| api.group_size.suggested(now));
+        let bounds = GroupBounds {
+            transactions_max: sizes.fold(group_size.min(GROUP_TRANSACTIONS_MAX), usize::min),
+            bytes_max,
+        };
+        take_group(&mut self.without_ids, bounds)
+    }
+
+    /// Returns the next request with ids, unless its jobs should wait for more to join them.
+    fn take_with_ids(&mut self) -> Option<RequestWithIds> {
+        if !skip_abandoned(&mut self.with_ids) {
+            return None;
+        }
+
+        let mut length = 1;
+        let mut has_room = false;
+        let takes_bundles = !self.shared.link().transport.doors().is_empty();
+        if takes_bundles && may_join_bundle(&self.with_ids[0]) {
+            length = bundle_length(&self.with_ids, self.shared.bounds.group_bytes_max());
+            has_room = length == self.with_ids.len();
+        }
+        if has_room && self.is_gathering {
+            return None;
+        }
+        self.is_gathering |= has_room;
+
+        // The timeout restarts whenever an earlier request is answered. A long queue is therefore
+        // no error, but all of it fails soon if the members stop answering.
+        let jobs = Vec::from_iter(self.with_ids.drain(..length));
+        let starts = jobs.iter().flat_map(|job| &job.id).map(|id| id.start);
+        let start = starts.fold(self.answered_at, Instant::max);
+        Some(RequestWithIds {
+            jobs,
+            has_room,
+            start,
+        })
+    }
+
+    fn on_ended(&mut self, ended: &Ended) {
+        if ended.had_room {
+            self.is_gathering = false;
+        }
+        if ended.is_answered {
+            self.answered_at = Instant::now();
         }
     }
 }
 
-/// Signs the transactions in `jobs` in groups of at most `group_size`, sends them, and passes each
-/// job its result.
-async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>, group_size: usize) {
+/// Checks, signs and sends `jobs`, and passes each its result.
+async fn send_without_ids(shared: Arc<Shared>, jobs: Vec<Job>) {
     let start = Instant::now();
-    let mut jobs = screen(&shared, jobs).await;
-    if jobs.is_empty() {
+    let jobs = screen(&shared, jobs).await;
+    let Some(wait) = jobs.first().map(|job| job.wait) else {
         return;
-    }
-
-    let wait = jobs[0].wait;
-    let results = match sign(&shared, &mut jobs, group_size).await {
-        Ok((groups, sequences)) => send(&shared, groups, &sequences, wait, start).await,
-        Err(error) => jobs.iter().map(|_| Err(error.clone())).collect(),
     };
 
+    let group_size = shared.options.group_transactions_max;
+    let refreshed = shared.refresh_height().await;
+    let signed = refreshed.and_then(|()| sign_without_ids(&shared, &jobs, group_size));
+    let (groups, sequences) = match signed {
+        Ok(signed) => signed,
+        Err(error) => return fail_all(jobs, &error),
+    };
+
+    let bundle = Bundle {
+        groups,
+        sequences,
+        id_expiries: Vec::new(),
+    };
+    reply_all(jobs, shared.send_bundle(bundle, wait, start).await);
+}
+
+/// Signs, saves and sends the jobs of `request`, and passes each its result.
+async fn send_with_ids(shared: Arc<Shared>, request: RequestWithIds) -> Ended {
+    let mut ended = Ended {
+        had_room: request.has_room,
+        is_answered: false,
+    };
+    let saved = match transactions_of(&shared, &request).await {
+        Ok(saved) => saved,
+        Err(error) => {
+            fail_all(request.jobs, &error);
+            return ended;
+        }
+    };
+
+    let mut jobs = Vec::new();
+    let mut bundle = Bundle {
+        groups: Vec::new(),
+        sequences: Vec::new(),
+        id_expiries: Vec::new(),
+    };
+    for (job, kept) in request.jobs.into_iter().zip(saved) {
+        let is_own = kept.operation == Digest::of(Domain::Operation, &job.operation)
+            && kept.group.client == shared.secret.public();
+        if !is_own {
+            fail_all(vec![job], &ClientError::Conflict);
+            continue;
+        }
+
+        jobs.push(job);
+        bundle.groups.push(kept.group);
+        bundle.sequences.push(kept.sequence);
+        bundle.id_expiries.push(kept.expiry);
+    }
+    let Some(wait) = jobs.first().map(|job| job.wait) else {
+        return ended;
+    };
+
+    let results = shared.send_bundle(bundle, wait, request.start).await;
+    ended.is_answered = results.iter().any(|result| {
+        !matches!(
+            result,
+            Err(ClientError::TimedOut { .. } | ClientError::Unreachable { .. })
+        )
+    });
+    reply_all(jobs, results);
+    ended
+}
+
+/// Returns the saved transaction of each job of `request`, after signing them if necessary.
+async fn transactions_of(
+    shared: &Arc<Shared>,
+    request: &RequestWithIds,
+) -> Result<Vec<Kept>, ClientError> {
+    if shared.time_left(request.start).is_zero() {
+        let reason = "earlier writes with an id got no response, so this one was not sent";
+        return Err(timed_out(shared.options.limit, reason));
+    }
+
+    let first = request.jobs[0].id.as_ref();
+    let first = first.expect("the job must have an id");
+    if let Some(saved) = &first.saved {
+        assert_eq!(request.jobs.len(), 1, "a retry is sent alone");
+        return Ok(vec![saved.clone()]);
+    }
+
+    shared.refresh_height().await?;
+    sign_and_save(shared, &first.keystore, &request.jobs).await
+}
+
+fn reply_all(jobs: Vec<Job>, results: Vec<TransactionResult>) {
     for (job, result) in jobs.into_iter().zip(results) {
         // The caller may have stopped waiting.
-        let _gone = job.reply.send(result);
+        job.reply.send(result).ok();
     }
 }
 
-/// Sends one group or a bundle, and returns the result of each transaction.
-async fn send(
-    shared: &Shared,
-    groups: Vec<SignedGroup>,
-    sequences: &[u64],
-    wait: Wait,
-    start: Instant,
-) -> Vec<TransactionResult> {
-    let submission = shared.bundle(groups, wait, start);
-    let results = shared.send(&submission, sequences.to_vec()).await;
-    if submission.groups.len() == 1 {
-        return results;
-    }
-
-    // A refusal may concern the bundle, or another write in it. The same bytes execute only once.
-    let groups = &submission.groups;
-    let settle = |(index, result): (usize, TransactionResult)| async move {
-        if !matches!(result, Err(ClientError::Refused { .. })) {
-            return result;
-        }
-        let alone = shared.submission(groups[index].clone(), wait, start);
-        let mut again = Box::pin(shared.send(&alone, [sequences[index]])).await;
-        again.pop().unwrap_or(result)
-    };
-    join_all(results.into_iter().enumerate().map(settle)).await
-}
-
-async fn sign(
-    shared: &Arc<Shared>,
-    jobs: &mut [Job],
-    group_size: usize,
-) -> Result<(Vec<SignedGroup>, Vec<u64>), ClientError> {
-    shared.refresh_height().await?;
-    let expiry = shared.expiry_without_id();
-
-    // The numbers are random, so that several processes can sign with one key without coordinating
-    // their numbers.
-    let mut random = ChaCha12Rng::from_seed(random_bytes()?);
-    let transaction = |job: &mut Job| Transaction {
-        sequence: random.next_u64(),
-        expiry,
-        operation: std::mem::take(&mut job.operation),
-    };
-    let transactions: Vec<Transaction> = jobs.iter_mut().map(transaction).collect();
-
-    let groups = transactions
-        .chunks(group_size.max(1))
-        .map(|group| SignedGroup::sign(shared.rules.chain(), &shared.secret, group));
-    let sequences = transactions.iter().map(|transaction| transaction.sequence);
-    Ok((groups.collect(), sequences.collect()))
+fn fail_all(jobs: Vec<Job>, error: &ClientError) {
+    let results = vec![Err(error.clone()); jobs.len()];
+    reply_all(jobs, results);
 }
