@@ -15,10 +15,6 @@ pub use crate::entries::opened_change::step_opened;
 pub use crate::entries::preview::{DerivedRecord, derived_records};
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
-#[cfg(feature = "confidential")]
-pub use crate::entries::read_ahead::{plan_for_id, read_ahead};
-pub use crate::entries::retries::require_no_effect;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::feed::position::{amid_removal, is_amid_removal};
 pub use crate::write::failed_key::rejection_of;
-pub use crate::write::first_attempt::assume_new_id;

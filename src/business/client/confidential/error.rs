@@ -216,7 +216,7 @@ impl<E> ConfidentialError<E> {
         })
     }
 
-    pub(super) fn invalid(reason: impl ToString) -> Self {
+    pub(crate) fn invalid(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Invalid { reason }
     }

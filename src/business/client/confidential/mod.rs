@@ -42,8 +42,6 @@ pub(crate) mod record_proof;
 #[cfg(feature = "confidential")]
 mod repair;
 #[cfg(feature = "confidential")]
-mod retry;
-#[cfg(feature = "confidential")]
 mod rulebook;
 #[cfg(feature = "confidential")]
 mod sealing;
@@ -67,6 +65,8 @@ pub use self::prepared::PreparedWrite;
 pub(crate) use self::prepared::Storage;
 #[cfg(feature = "confidential")]
 pub use self::record_proof::{CheckedRule, ProvedRecord, RecordFile, ShownPart, ShownRecord};
+#[cfg(feature = "confidential")]
+pub(crate) use self::sealing::Sealing;
 #[cfg(feature = "confidential")]
 pub use self::{
     error::Unreadable, keyring::Keyring, opening::OpenedAnswer, readers::Change, sealing::Sealer,

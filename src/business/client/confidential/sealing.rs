@@ -14,47 +14,38 @@ use consortium_application::kv;
 use consortium_application::map::value_digest;
 use consortium_confidential::{EpochKeys, Sealed};
 use consortium_crypto::{PublicKey, sha256};
-use consortium_engine_client::unstable::{
-    ATTEMPTS_MAX, Execution, ask_ahead, id_of_attempt, lock, random_bytes,
-};
-use consortium_records::{
-    Code, Condition, FieldSpace, Operation, Query, Transaction, sealed_epoch,
-};
-use tokio::time::Instant;
+use consortium_engine_client::unstable::{Execution, lock, random_bytes};
+use consortium_records::{Code, Condition, FieldSpace, Query, Transaction, sealed_epoch};
+use futures_util::FutureExt;
 
 use super::erasable::Deliveries;
 use super::forms::{self, Form};
 use super::opener::{SPACE_AGE, Seen, covering};
 use super::pins::Predecessors;
-use super::retry::doubtful;
 use super::{ConfidentialError, Keyring, is_private};
-use crate::{Client, ClientError, ForgettableSpace, Keystore};
+use crate::{ClientError, ForgettableSpace, Keystore};
 
 /// A condition that no key fulfils.
 const NEVER: Condition = Condition::Version(u64::MAX);
 
-/// What all attempts of one call of [`Keyring::submit`] have in common.
-pub(super) struct Write<'a> {
-    pub(super) client: Client,
-    operation: Bytes,
+/// An operation that has passed the guard, and is to be sealed.
+pub(crate) struct Sealing<'a> {
+    pub(crate) operation: &'a Bytes,
     /// The forgettable spaces in which the operation has plain values.
-    pub(super) forgettable: Vec<ForgettableSpace>,
-    /// The caller's id, from which those of the attempts are derived.
-    id: Option<&'a str>,
-    /// Whether the write has an id, and a key in a confidential and forgettable space.
-    is_erasable: bool,
-    wait: Wait,
+    pub(crate) forgettable: &'a [ForgettableSpace],
+    /// The id from which its nonces are derived. It stays the same after a new epoch.
+    pub(crate) id: Option<&'a str>,
 }
 
 /// An earlier attempt of a write, whose signer, epochs and versions a retry must use again.
-pub(super) struct Earlier {
+pub(crate) struct Earlier {
     signer: PublicKey,
     transaction: Transaction,
 }
 
 impl Earlier {
     /// Returns `None` if `operation` has neither conditions nor changes.
-    pub(super) fn of(signer: PublicKey, operation: &[u8]) -> Option<Self> {
+    pub(crate) fn of(signer: PublicKey, operation: &[u8]) -> Option<Self> {
         let (_, transaction) = forms::split(operation)?;
         Some(Self {
             signer,
@@ -121,176 +112,57 @@ impl Sealer {
 }
 
 impl Keyring {
-    /// Encrypts `value`, sets `key` to it, and waits until that is durable.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Keyring::submit`].
-    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ConfidentialError> {
-        let bytes = kv::Operation::Put { key, value }.to_bytes();
-        let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
-        self.submit(bytes.into(), None, Wait::Durable).await
-    }
-
-    /// Applies all changes atomically, and waits until the result is durable. They can be in
-    /// several confidential spaces and outside them.
-    pub async fn transact(&self, all: Transaction) -> Result<Submitted, ConfidentialError> {
-        let bytes = Operation::Transact(all).to_bytes();
-        let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
-        self.submit(bytes.into(), None, Wait::Durable).await
-    }
-
-    /// Seals and submits `operation`, with the idempotency id in `named` if there is one. If a new
-    /// epoch overtakes it, it is sealed again. The values of forgettable spaces are uploaded
-    /// before the operation is signed.
-    ///
-    /// # Errors
-    ///
-    /// Fails before anything is signed if a key under `_private/` is in no confidential space, or
-    /// if the client is not one of its readers. Otherwise it fails like
-    /// [`submit_named`](consortium_engine_client::Client::submit_named).
-    pub async fn submit(
-        &self,
-        operation: Bytes,
-        named: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<Submitted, ConfidentialError> {
-        let write = Box::pin(self.seal_and_send(operation, named, wait));
-        self.client().preparing(named.is_some(), write).await
-    }
-
+    /// Seals `write`, uploads its forgettable values, and submits it with the id in `named`. Also
+    /// returns whether a new epoch has overtaken it, for which it can be sealed again.
     #[crate::compiled_once]
-    async fn seal_and_send(
+    pub(crate) async fn seal_and_send(
         &self,
-        operation: Bytes,
+        write: &Sealing<'_>,
         named: Option<(&Keystore, &str)>,
         wait: Wait,
-    ) -> Result<Submitted, ConfidentialError> {
-        let client = self.client().without_lookups();
-        // Sealing finds and checks the spaces of confidential keys.
-        let forgettable = if forms::is_private_write(&operation) {
-            let shared = &client.shared;
-            shared
-                .require_protection(&operation, Instant::now())
-                .await?;
-            Vec::new()
+    ) -> Result<(Submitted, bool), ConfidentialError> {
+        let (sealed, deliveries) = self.seal_write(write, None).await?;
+        let wait = if deliveries.is_empty() {
+            wait
         } else {
-            client.expire_spaces();
-            client.inspect(&operation).await?
-        };
-        let write = Write {
-            is_erasable: named.is_some() && self.has_erasable_key(&operation).await?,
-            id: named.map(|(_, id)| id),
-            client,
-            operation,
-            forgettable,
-            wait,
+            Wait::Durable
         };
 
-        let mut rejected: Option<(Submitted, Vec<u32>)> = None;
-        for attempt in 1.. {
-            let id = write.id.map(|id| id_of_attempt(id, attempt));
-            let keystore = named.map(|(keystore, _)| keystore);
-            let retried = keystore.zip(id.as_deref());
-
-            let earlier = self.earlier(retried).await?;
-            let sealing = self.seal_write(&write, retried, earlier.as_ref()).await;
-            let mut sealed = sealing.as_ref().ok().map(|(sealed, _)| sealed.clone());
-            if let Some((submitted, old)) = rejected.take()
-                && sealed.as_deref().map(epochs) == Some(old)
-            {
-                return Ok(submitted);
-            }
-
-            let mut outcome = match sealing {
-                Ok((sealed, deliveries)) => self.send(&write, retried, sealed, deliveries).await,
-                Err(error) => Err(error),
-            };
-
-            // These rare steps have large futures.
-            if let Some((retried, error)) = retried.zip(doubtful(&outcome)) {
-                let tried = sealed.take();
-                outcome = Box::pin(self.recognise(&write, retried, tried.as_ref(), error)).await;
-            }
-            if let Some(id) = write.id
-                && attempt < ATTEMPTS_MAX
-                && Box::pin(self.was_sealed_again(id, attempt, &outcome)).await?
-            {
-                continue;
-            }
-
-            let submitted = outcome?;
-            let code = submitted.result.as_ref().map(|result| result.code);
-            if code == Some(Code::Unmet as u16) {
-                return self.report_unmet(&write.operation, submitted).await;
-            }
-            if code != Some(Code::StaleEpoch as u16) {
-                return Ok(submitted);
-            }
-
-            self.expire();
-            if attempt == ATTEMPTS_MAX {
-                return Ok(submitted);
-            }
-            rejected = sealed.map(|sealed| (submitted, epochs(&sealed)));
+        let client = self.client().without_lookups();
+        let stored = client.store_values(deliveries.values()).await?;
+        let outcome = client.submit_salting(write.forgettable, named, sealed.clone(), wait);
+        let outcome = outcome.await;
+        if Execution::of(&outcome).is_some_and(|execution| execution.is_done) {
+            stored.finish().await?;
         }
-        unreachable!("the last attempt returns")
+        let submitted = outcome?;
+        self.note(&submitted);
+
+        // These rare steps have large futures.
+        let code = submitted.result.as_ref().map(|result| result.code);
+        if code == Some(Code::Unmet as u16) {
+            let reported = Box::pin(self.report_unmet(write.operation, submitted)).await?;
+            return Ok((reported, false));
+        }
+        if code != Some(Code::StaleEpoch as u16) {
+            return Ok((submitted, false));
+        }
+
+        // With the same epochs, another attempt would only be rejected again.
+        self.expire();
+        let (resealed, _) = Box::pin(self.seal_write(write, None)).await?;
+        Ok((submitted, epochs(&resealed) != epochs(&sealed)))
     }
 
-    /// Returns this key's earlier attempt with the id, from the keystore or else from the ledger.
-    async fn earlier(
+    /// Seals `write`, like the `earlier` attempt if one is given.
+    pub(crate) async fn seal_write(
         &self,
-        named: Option<(&Keystore, &str)>,
-    ) -> Result<Option<Earlier>, ClientError> {
-        let Some((keystore, id)) = named else {
-            return Ok(None);
-        };
-
-        let client = self.client();
-        let shared = &client.shared;
-        let mut operation = shared.saved_operation(keystore, shared.rules.chain(), id)?;
-        if operation.is_none() {
-            operation = shared
-                .proved_attempt(id)
-                .await
-                .map(|proved| proved.operation);
-        }
-        Ok(operation.and_then(|operation| Earlier::of(client.public(), &operation)))
-    }
-
-    /// Seals the attempt of `write` that has the id in `named`, like the `earlier` one if given.
-    pub(super) async fn seal_write(
-        &self,
-        write: &Write<'_>,
-        named: Option<(&Keystore, &str)>,
+        write: &Sealing<'_>,
         earlier: Option<&Earlier>,
     ) -> Result<(Bytes, Deliveries), ConfidentialError> {
-        let operation = &write.operation;
-        let deliveries = Deliveries::default();
-        let Some((id, _)) = write.id.zip(named) else {
-            let nonce = random_bytes::<32>()?;
-            return self.seal_with(write, &nonce, earlier, deliveries).await;
-        };
-
-        // The other envelopes stay, so their nonce must not depend on a forgettable value.
-        let of_id = sha256(&[id.as_bytes()]).0;
-        if write.is_erasable || !write.forgettable.is_empty() {
-            return self.seal_with(write, &of_id, earlier, deliveries).await;
-        }
-
-        let of_operation = [of_id, sha256(&[operation]).0].concat();
-        self.seal_with(write, &of_operation, earlier, deliveries)
-            .await
-    }
-
-    async fn seal_with(
-        &self,
-        write: &Write<'_>,
-        nonce: &[u8],
-        earlier: Option<&Earlier>,
-        mut deliveries: Deliveries,
-    ) -> Result<(Bytes, Deliveries), ConfidentialError> {
-        let sealed = self.seal_like(&write.operation, nonce, earlier, &mut deliveries);
+        let nonce = self.nonce_of(write).await?;
+        let mut deliveries = Deliveries::default();
+        let sealed = self.seal_like(write.operation, &nonce, earlier, &mut deliveries);
         let mut sealed = Box::pin(sealed).await?;
         if write.forgettable.is_empty() {
             sealed = deliveries.sized(sealed);
@@ -298,48 +170,22 @@ impl Keyring {
         Ok((sealed, deliveries))
     }
 
-    async fn send(
-        &self,
-        write: &Write<'_>,
-        named: Option<(&Keystore, &str)>,
-        sealed: Bytes,
-        deliveries: Deliveries,
-    ) -> Result<Submitted, ConfidentialError> {
-        let wait = if deliveries.is_empty() {
-            write.wait
-        } else {
-            Wait::Durable
+    async fn nonce_of(&self, write: &Sealing<'_>) -> Result<Vec<u8>, ConfidentialError> {
+        let Some(id) = write.id else {
+            return Ok(random_bytes::<32>()?.to_vec());
         };
 
-        let client = &write.client;
-        let stored = client.store_values(deliveries.values()).await?;
-        let outcome = client.submit_salting(&write.forgettable, named, sealed, wait);
-        let outcome = outcome.await;
-        if Execution::of(&outcome).is_some_and(|execution| execution.is_done) {
-            stored.finish().await?;
+        // The other envelopes stay, so their nonce must not depend on a forgettable value.
+        let of_id = sha256(&[id.as_bytes()]).0;
+        if self.has_erasable_key(write.operation).await? || !write.forgettable.is_empty() {
+            return Ok(of_id.to_vec());
         }
-        self.finish(deliveries, outcome).await
-    }
-
-    /// Returns the `outcome` of an attempt, unless it repeats one that had other values.
-    pub(super) async fn finish(
-        &self,
-        deliveries: Deliveries,
-        outcome: Result<Submitted, ClientError>,
-    ) -> Result<Submitted, ConfidentialError> {
-        if let Ok(submitted) = &outcome {
-            self.note(submitted);
-        }
-        if Execution::of(&outcome).is_some_and(|execution| execution.is_done) {
-            // This rare step has a large future.
-            Box::pin(self.compare_repeated(&deliveries)).await?;
-        }
-        Ok(outcome?)
+        Ok([of_id, sha256(&[write.operation]).0].concat())
     }
 
     /// Changes the result `unmet` to `mismatch` if `operation` is a compare-and-set. A confidential
     /// one is sent as a `transact`, but the caller expects the same result as for a plain key.
-    async fn report_unmet(
+    pub(crate) async fn report_unmet(
         &self,
         operation: &[u8],
         mut submitted: Submitted,
@@ -432,7 +278,7 @@ impl Keyring {
         // A failure is reported when the write asks for the sealer itself.
         let keyring = self.clone();
         let key = key.clone();
-        ask_ahead(Box::pin(async move { drop(keyring.sealer(&key).await) }));
+        tokio::spawn(async move { drop(keyring.sealer(&key).await) }.boxed());
     }
 
     fn recent_sealer(&self, key: &[u8]) -> Option<Sealer> {

@@ -5,12 +5,11 @@
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
-use consortium_engine_client::unstable::forget_answers;
 use consortium_records::unstable::{Cause, guarded_acceptance};
 use consortium_records::{Agreement, Transaction};
 
 use super::operations::has_private_key;
-use super::retries::ROUNDS_MAX;
+use super::retry::ROUNDS_MAX;
 use super::{Entries, Error};
 use crate::write::failed_key::rejection_of;
 
@@ -95,7 +94,6 @@ impl Acceptance {
                 return Ok(submitted);
             }
 
-            forget_answers();
             self.check_records().await?;
         }
     }

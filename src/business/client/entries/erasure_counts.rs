@@ -13,7 +13,7 @@ impl Entries {
     /// Returns the count of the erasures of `stored_key`, which is 0 if there was none.
     pub(super) async fn erasure_count(&self, stored_key: &[u8]) -> Result<u64, Error> {
         let query = Query::Get(erasure_count_key(stored_key), None);
-        let mut page = self.ledger_reader().origin().page(query).boxed().await?;
+        let mut page = self.page_of(self.ledger_reader().origin(), query).await?;
         let newest = page.answer.entries.pop().and_then(|entry| entry.version);
         Ok(newest.map_or(0, |version| version.number))
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use consortium_api::{ProblemCode, Submitted};
+use consortium_api::{DryRun, Outcome, Problem, ProblemCode, Submitted};
 use consortium_application::code_name;
 use consortium_membership::register::LimitRefusal;
 use consortium_records::FieldError;
@@ -30,6 +30,17 @@ pub enum Error {
         /// The transaction, whose rejection [`prove`](consortium_engine_client::Client::prove) can
         /// prove.
         submitted: Box<Submitted>,
+    },
+    /// The ledger would reject a write that is [tried first](super::PendingWrite::tried_first), so
+    /// nothing was signed.
+    #[error(
+        "the ledger would reject the write, so nothing was sent: {}",
+        describe_rejection(tried.result.code, &tried.result.value)
+    )]
+    #[non_exhaustive]
+    WouldBeRejected {
+        /// The result of the dry run.
+        tried: Box<DryRun>,
     },
     /// The client could not complete a write, or has refused a request. After a timeout the write
     /// may still execute, so repeat it only with the same id.
@@ -199,6 +210,25 @@ impl Error {
             key: key.clone(),
             field: mismatch.field,
             message: mismatch.message,
+            is_unchecked: false,
+        }
+    }
+
+    /// Returns the error for a write of the record `key` whose dry run has this `result`.
+    pub(super) fn of_failed_trial(key: &Bytes, result: &Outcome) -> Self {
+        if result.code == LimitRefusal::Limited.code() {
+            let message = "this key is read-only, or is limited to other prefixes";
+            let help = "use a key that may write the record, or ask its member to change the \
+                        limit with `consortium client allow`";
+            let problem = Problem::new(422, ProblemCode::Limited, message, help);
+            return ClientError::Refused { problem }.into();
+        }
+
+        let why = describe_rejection(result.code, &result.value);
+        Self::Record {
+            key: key.clone(),
+            field: None,
+            message: format!("the ledger would reject it: {why}"),
             is_unchecked: false,
         }
     }

@@ -162,7 +162,8 @@ impl Request {
     }
 
     pub(super) async fn first_page(&self) -> Result<Page, Error> {
-        self.entries.reader.origin().page(self.stored.clone()).await
+        let origin = self.entries.reader.origin();
+        self.entries.page_of(origin, self.stored.clone()).await
     }
 
     /// Begins the listing with its `first` page. If that could not be read because all the asked

@@ -27,7 +27,8 @@
 //! ```
 //!
 //! `writer` chooses how a value is stored, and `reader` reverses that choice. The other modules
-//! build the calls on these two, and `records` adds private fields above them.
+//! build the calls on these two, and `records` adds private fields above them. Every write takes
+//! the one `path`.
 
 #[cfg(feature = "confidential")]
 pub(crate) mod acceptance;
@@ -42,6 +43,7 @@ mod listing;
 pub(crate) mod opened_change;
 mod operations;
 mod pages_proof;
+mod path;
 mod read;
 mod reader;
 #[cfg(feature = "confidential")]
@@ -50,7 +52,7 @@ mod record_proof;
 mod records;
 #[cfg(feature = "confidential")]
 mod resumable;
-pub(crate) mod retries;
+pub(crate) mod retry;
 mod source;
 mod write;
 mod writer;
@@ -73,6 +75,7 @@ pub use self::listing::Listing;
 pub use self::listing::QueryOptions;
 #[cfg(feature = "confidential")]
 pub use self::opened_change::OpenedChange;
+use self::path::BatchFacts;
 pub use self::read::EntryProof;
 pub use self::reader::StoredForm;
 use self::reader::{Fetching, Reader};
@@ -83,7 +86,7 @@ use self::records::Depth;
 #[cfg(feature = "confidential")]
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
-pub(crate) use self::records::{followed, preview, queued, read_ahead};
+pub(crate) use self::records::{followed, preview, queued};
 #[cfg(feature = "confidential")]
 pub use self::resumable::Placement;
 use self::source::Origin;
@@ -96,8 +99,8 @@ use crate::{Client, Keystore, Members, Neighbours, TrustRoot};
 /// The entries of one ledger, at its members or in an archive.
 ///
 /// Create it once with [`Client::entries`] or [`Members::entries`], and keep it. Clones are cheap,
-/// and share what they have learned about the spaces. Every read includes the writes that a clone
-/// has completed before.
+/// and share what they have learned about the spaces. Their concurrent writes share their requests,
+/// and every read includes the writes that a clone has completed before.
 #[derive(Clone)]
 pub struct Entries {
     reader: Arc<Reader>,
@@ -108,6 +111,10 @@ pub struct Entries {
     neighbours: Neighbours,
     /// The reader of the whole archive, if `reader` is that of one closed book.
     root: Option<Arc<Reader>>,
+    /// What has been read for the writes that these entries build.
+    facts: Option<Arc<BatchFacts>>,
+    /// Whether their reads are among many that are made at the same time.
+    shares_queries: bool,
     #[cfg(feature = "confidential")]
     depth: Depth,
     /// The archive in which an erasure looks up closed keys.
@@ -151,6 +158,8 @@ impl Entries {
             rewrites_erased: false,
             neighbours: Neighbours::Refused,
             root: None,
+            facts: None,
+            shares_queries: false,
             #[cfg(feature = "confidential")]
             depth: Depth::Checked,
             #[cfg(feature = "confidential")]

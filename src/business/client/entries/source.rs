@@ -10,7 +10,6 @@ use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_engine_client::unstable::is_preparing;
 use consortium_records::{Closing, Query, Range, digest_in};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -96,7 +95,7 @@ impl Live {
         known.max(self.pages.floor())
     }
 
-    async fn page(&self, query: Query) -> Result<Page, Error> {
+    async fn page(&self, query: Query, is_shared: bool) -> Result<Page, Error> {
         let members = self.members()?;
         let rules = &self.pages.rules;
         let known = self.known_height();
@@ -107,7 +106,7 @@ impl Live {
             let known = floor.max(known);
             let query = query.clone();
             if let Some(client) = &self.client
-                && is_preparing()
+                && is_shared
             {
                 let shared = &client.shared.queries;
                 return shared.query_since(members, known, query, rules).await;
@@ -226,8 +225,16 @@ impl Origin {
     /// Returns the first page of the answer to `query`, from the newest state.
     pub(super) fn page(&self, query: Query) -> BoxFuture<'_, Result<Page, Error>> {
         match self {
-            Self::Members(live) => Box::pin(live.page(query)),
+            Self::Members(live) => Box::pin(live.page(query, false)),
             Self::Archive(source) => Box::pin(blocking(source, move |source| source.page(&query))),
+        }
+    }
+
+    /// Like [`Origin::page`], but shares a request with the queries that are made at the same time.
+    pub(super) fn shared_page(&self, query: Query) -> BoxFuture<'_, Result<Page, Error>> {
+        match self {
+            Self::Members(live) => Box::pin(live.page(query, true)),
+            Self::Archive(_) => self.page(query),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The calls that write entries. `writer` decides how their values are stored.
+//! The calls that write entries. Each only encodes its operation, and hands that to the `path`.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -7,15 +7,14 @@ use bytes::Bytes;
 use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_application::kv;
 use consortium_committee::Height;
-use consortium_records::{Condition, FieldSet, Operation, Query, Transaction, Update};
+use consortium_records::{FieldSet, Operation, Query, Transaction, Update};
 use serde::Serialize;
 
+use super::fields::require_sets;
+use super::path::Request;
 use super::reader::Fetching;
-#[cfg(feature = "confidential")]
-use super::records::read_ahead::read_ahead_of;
-use super::retries::unless_attempted;
 use super::source::Origin;
-use super::{Checked, Entries, Error, StoredForm};
+use super::{Checked, Entries, Error};
 use crate::ClientError;
 
 /// A write that begins when it is awaited, and ends when it is durable.
@@ -36,6 +35,7 @@ pub struct PendingWrite {
     entries: Entries,
     action: Result<Action, Error>,
     id: Option<String>,
+    is_tried_first: bool,
 }
 
 pub(super) enum Action {
@@ -44,6 +44,7 @@ pub(super) enum Action {
     Transact(Transaction),
     Update(Update),
     Forget(Bytes),
+    Encoded(Bytes),
 }
 
 /// A write that has succeeded.
@@ -142,6 +143,12 @@ impl Entries {
         self.pending(Ok(Action::Transact(transaction)))
     }
 
+    /// Submits any encoded operation of the ledger's application, such as a proposal. Its keys and
+    /// values are plain, as in all other calls.
+    pub fn submit_operation(&self, operation: Bytes) -> PendingWrite {
+        self.pending(Ok(Action::Encoded(operation)))
+    }
+
     /// Accepts `agreement`, after checking that its confidential values open and that it breaks no
     /// private rule. Show the user its terms first, which `open_agreement` decrypts.
     ///
@@ -168,8 +175,8 @@ impl Entries {
         let stored_key = writer.key_to_forget(key).await?;
         let operation = Operation::Forget(stored_key.clone()).to_bytes();
 
-        writer.client.expire_spaces();
         let checked = self
+            .with_current_facts()?
             .check(operation.map_err(Error::invalid)?.into())
             .await?;
         if !self.reader.has_spaces() {
@@ -228,133 +235,66 @@ impl Entries {
             },
             action,
             id: None,
+            is_tried_first: false,
         }
     }
 
-    pub(super) async fn execute(&self, action: Action, id: Option<&str>) -> Result<Written, Error> {
+    /// Takes `action` through the path.
+    pub(super) async fn execute(
+        &self,
+        action: Action,
+        id: Option<&str>,
+        is_tried_first: bool,
+    ) -> Result<Written, Error> {
         let writer = self.writer()?;
-        let keystore = id.map(|_| writer.keystore()).transpose()?;
-        let (checked, is_key_unchecked) = self.check_action(&action).await?;
+        let mut request = Request {
+            is_plain: true,
+            is_tried_first,
+            ..Request::new(self, self.encode(action)?, Wait::Durable)
+        };
+        if let Some(id) = id {
+            request.id = Some((writer.keystore()?, id.to_owned()));
+        }
 
-        let submitted = self.submit_or_refuse(&checked, keystore.as_ref().zip(id), Wait::Durable);
-        let (submitted, keys) = match Box::pin(submitted).await {
-            Ok((submitted, keys)) => (Some(unless_rejected(submitted)?), keys),
+        match request.execute().await {
+            Ok(executed) => {
+                let submitted = unless_rejected(executed.submitted)?;
+                Ok(Written {
+                    keys: executed.keys,
+                    ..Written::of(Some(submitted), executed.is_key_unchecked)
+                })
+            }
             Err(Error::Client(ClientError::Refused { problem }))
                 if id.is_some() && problem.code == ProblemCode::AlreadyExecuted =>
             {
-                (None, Vec::new())
+                Ok(Written::of(None, false))
             }
-            Err(error) => return Err(error),
-        };
-
-        Ok(Written {
-            keys,
-            ..Written::of(submitted, is_key_unchecked)
-        })
+            Err(error) => Err(error),
+        }
     }
 
-    async fn check_action(&self, action: &Action) -> Result<(Checked, bool), Error> {
-        match action {
-            Action::Set(..) => self.require_entries()?,
-            Action::Transact(_) | Action::Update(_) | Action::Forget(_) => {
-                self.require_records()?
-            }
-        }
-
+    fn encode(&self, action: Action) -> Result<Bytes, Error> {
         let operation = match action {
-            Action::Forget(key) => return Box::pin(self.check_forget(key)).await,
-            Action::Set(key, Some(value)) => put(key, value)?,
-            Action::Set(key, None) => {
-                let delete = kv::Operation::Delete { key }.to_bytes();
-                delete.map_err(Error::invalid)?.into()
+            Action::Encoded(operation) => return Ok(operation),
+            Action::Set(key, value) => {
+                self.require_entries()?;
+                let key = &key;
+                let operation = match &value {
+                    Some(value) => kv::Operation::Put { key, value },
+                    None => kv::Operation::Delete { key },
+                };
+                return Ok(operation.to_bytes().map_err(Error::invalid)?.into());
             }
-            Action::Transact(transaction) => {
-                let transact = Operation::Transact(transaction.clone()).to_bytes();
-                transact.map_err(Error::invalid)?.into()
-            }
-            Action::Update(update) => {
-                let update = Operation::Update(update.clone()).to_bytes();
-                update.map_err(Error::invalid)?.into()
-            }
+            Action::Transact(transaction) => Operation::Transact(transaction),
+            Action::Update(update) => Operation::Update(update),
+            Action::Forget(key) => Operation::Forget(key),
         };
 
-        // Another client may have created a forgettable space a moment ago.
-        self.writer()?.client.expire_spaces();
-        for (key, value) in action.values() {
-            self.refuse_lookalike(key, value).await?;
+        self.require_records()?;
+        if let Operation::Update(update) = &operation {
+            require_sets(update)?;
         }
-        Ok((self.check(operation).await?, false))
-    }
-
-    /// Fails if the guard would take `value` for one that has been salted or encrypted already,
-    /// although its space is forgettable. It would then be signed as it is.
-    async fn refuse_lookalike(&self, key: &Bytes, value: &Bytes) -> Result<(), Error> {
-        if StoredForm::of(key, value) == StoredForm::Plain {
-            return Ok(());
-        }
-        if self
-            .check(put(key, &[])?)
-            .await?
-            .forgettable_spaces()
-            .is_empty()
-        {
-            return Ok(());
-        }
-
-        Err(Error::invalid(format!(
-            "the value for '{}' has the form of a salted digest or of ciphertext, which a \
-             forgettable space cannot store, so nothing was sent",
-            key.escape_ascii()
-        )))
-    }
-}
-
-impl Action {
-    #[cfg(feature = "confidential")]
-    fn read_ahead(&self, entries: &Entries, id: Option<&str>) {
-        let writer = entries.writer.as_ref();
-        if writer.is_none_or(|writer| writer.planned_spaces.is_empty()) {
-            return;
-        }
-
-        match self {
-            Self::Set(key, Some(value)) => {
-                let put = Transaction::default().put(key.clone(), value.clone());
-                read_ahead_of(entries, &put, id);
-            }
-            Self::Transact(transaction) => read_ahead_of(entries, transaction, id),
-            Self::Update(update) => read_ahead_of(entries, &update.outline(), id),
-            Self::Set(_, None) | Self::Forget(_) => {}
-        }
-    }
-
-    /// Returns the action for `update`, which is an ordinary transaction if it has no sets.
-    pub(super) fn of_update(update: Update) -> Self {
-        if update.sets.is_empty() {
-            return Self::Transact(update.transaction);
-        }
-        Self::Update(update)
-    }
-
-    /// Returns the values that are written or compared, with their keys.
-    fn values(&self) -> Vec<(&Bytes, &Bytes)> {
-        let transaction = match self {
-            Self::Set(key, Some(value)) => return vec![(key, value)],
-            Self::Set(_, None) | Self::Forget(_) => return Vec::new(),
-            Self::Transact(transaction) => transaction,
-            Self::Update(update) => &update.transaction,
-        };
-
-        let mut values = Vec::new();
-        for (key, condition) in &transaction.conditions {
-            if let Condition::Value(value) = condition {
-                values.push((key, value));
-            }
-        }
-        for (key, value) in &transaction.changes {
-            values.extend(value.as_ref().map(|value| (key, value)));
-        }
-        values
+        Ok(operation.to_bytes().map_err(Error::invalid)?.into())
     }
 }
 
@@ -365,6 +305,17 @@ impl PendingWrite {
     /// `docs/use/clients.md` says for how long that holds.
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
+        self
+    }
+
+    /// Makes a write with private fields pass a dry run before it is signed, or else fail with
+    /// [`Error::WouldBeRejected`].
+    ///
+    /// The parties that a write names can decrypt it even if the ledger rejects it. Use this if
+    /// they should not, for example because the write may turn out to need their approval. It
+    /// costs a round trip. Parties that the write does not name are always protected in this way.
+    pub fn tried_first(mut self) -> Self {
+        self.is_tried_first = true;
         self
     }
 }
@@ -378,45 +329,25 @@ impl IntoFuture for PendingWrite {
             entries,
             action,
             id,
+            is_tried_first,
         } = self;
         Box::pin(async move {
-            let write = Box::pin(async {
-                let action = action?;
-                #[cfg(feature = "confidential")]
-                action.read_ahead(&entries, id.as_deref());
+            let action = action?;
+            let id = id.as_deref();
 
-                if let Action::Update(update) = action {
-                    return Box::pin(entries.execute_update(update, id.as_deref())).await;
-                }
-
-                #[cfg(feature = "confidential")]
-                if let Action::Forget(key) = &action
-                    && let Some(parts) = Box::pin(entries.parts_to_forget(key)).await?
-                {
-                    return Box::pin(entries.forget_parts(key, parts, id.as_deref())).await;
-                }
-                entries.execute(action, id.as_deref()).await
-            });
-            match entries
-                .writer()?
-                .client
-                .preparing(id.is_some(), write)
-                .await
+            #[cfg(feature = "confidential")]
+            if let Action::Forget(key) = &action
+                && let Some(parts) = Box::pin(entries.parts_to_forget(key)).await?
             {
-                Ok(written) => Ok(written),
-                Err(error) => Err(Box::pin(unless_attempted(&entries, id.as_deref(), error)).await),
+                return Box::pin(entries.forget_parts(key, parts, id)).await;
             }
+            entries.execute(action, id, is_tried_first).await
         })
     }
 }
 
 fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
-}
-
-fn put(key: &[u8], value: &[u8]) -> Result<Bytes, Error> {
-    let put = kv::Operation::Put { key, value }.to_bytes();
-    Ok(put.map_err(Error::invalid)?.into())
 }
 
 fn unless_rejected(submitted: Submitted) -> Result<Submitted, Error> {

@@ -12,18 +12,20 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
+use consortium_application::kv;
 #[cfg(feature = "confidential")]
 use consortium_records::Who;
 #[cfg(feature = "confidential")]
-use consortium_rulebook::Mismatch;
-#[cfg(feature = "confidential")]
 use tokio::time::Instant;
 
-use super::retries::is_refusal;
+use super::fields::update_in;
+use super::path::Path;
 use super::source::Origin;
 use super::{Entries, Error};
 #[cfg(feature = "confidential")]
-use crate::confidential::{ConfidentialError, Keyring, PreparedWrite, Storage, is_private_write};
+use crate::confidential::{
+    ConfidentialError, Keyring, PreparedWrite, Sealing, Storage, is_private_write,
+};
 use crate::confidential::{is_possible, private_keys, split};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
@@ -37,13 +39,25 @@ pub struct Checked {
     /// The prefixes of the spaces whose records must be split first.
     pub(super) with_private_fields: BTreeSet<Bytes>,
     has_derived_fields: bool,
-    #[cfg(feature = "confidential")]
-    has_repeatable_salts: bool,
-    /// A secret record that does not fit its fields. Only a retry may still be submitted with it.
-    #[cfg(feature = "confidential")]
-    mistyped: Option<(Bytes, Mismatch)>,
-    /// The outcome of an earlier attempt, if the guard would now refuse the operation.
-    first_outcome: Option<Box<Result<Submitted, ClientError>>>,
+    /// Whether its records have been split, and their fields filled in.
+    is_planned: bool,
+}
+
+/// The ids of one round of a write.
+pub(super) struct Ids<'a> {
+    pub(super) keystore: &'a Keystore,
+    /// The id with which it is signed.
+    pub(super) signed: String,
+    /// The id from which its nonces are derived.
+    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
+    pub(super) plan: String,
+}
+
+/// A write that has been submitted.
+pub(super) struct Sent {
+    pub(super) submitted: Submitted,
+    /// Whether the ledger has rejected it for its epoch, and it can be sealed for a newer one.
+    pub(super) has_new_epoch: bool,
 }
 
 impl Checked {
@@ -60,6 +74,35 @@ impl Checked {
         })
     }
 
+    /// Like [`Checked::of`], but spares an operation that has only confidential keys the guard's
+    /// requests. The guard would find nothing, and sealing checks their spaces.
+    #[cfg(feature = "confidential")]
+    async fn for_keyring(client: &Client, operation: Bytes) -> Result<Self, ClientError> {
+        let private_keys = private_keys(&operation);
+        if private_keys.is_empty() || !is_private_write(&operation) {
+            return Self::of(client, operation).await;
+        }
+
+        let shared = &client.shared;
+        shared
+            .require_protection(&operation, Instant::now())
+            .await?;
+        Ok(Self {
+            operation,
+            private_keys,
+            ..Self::default()
+        })
+    }
+
+    /// Returns whether it may set fields of a forgettable record, which the members cannot.
+    pub(super) fn may_set_secret_records(&self) -> bool {
+        !self.spaces.is_empty() && update_in(&self.operation).is_some()
+    }
+
+    pub(super) fn is_planned(&self) -> bool {
+        self.is_planned
+    }
+
     /// Returns the same check for `operation`, which is this one with its records split.
     #[cfg(feature = "confidential")]
     pub(super) fn with_operation(&self, operation: Bytes) -> Self {
@@ -68,6 +111,7 @@ impl Checked {
             operation,
             with_private_fields: BTreeSet::new(),
             has_derived_fields: false,
+            is_planned: true,
             ..self.clone()
         }
     }
@@ -98,19 +142,10 @@ impl Checked {
     pub fn confidential_keys(&self) -> &[Bytes] {
         &self.private_keys
     }
-
-    /// Derives the salts from the client's key, so that a later process can finish the uploads. It
-    /// has no effect on a write with an id or with confidential keys.
-    #[cfg(feature = "confidential")]
-    #[must_use]
-    pub fn with_repeatable_salts(mut self) -> Self {
-        self.has_repeatable_salts = true;
-        self
-    }
 }
 
 /// Returns the keys that `operation` puts, sets or deletes.
-fn changed_keys(operation: &[u8]) -> Vec<Bytes> {
+pub(super) fn changed_keys(operation: &[u8]) -> Vec<Bytes> {
     let Some((form, transaction)) = split(operation) else {
         return Vec::new();
     };
@@ -127,12 +162,13 @@ fn changed_keys(operation: &[u8]) -> Vec<Bytes> {
 pub(super) struct Writer {
     pub(super) client: Client,
     keystore: Option<Keystore>,
+    pub(super) path: Path,
+    /// Whether it only seals for a [`Keyring`], whose caller has chosen what to write where.
+    serves_keyring: bool,
     #[cfg(feature = "confidential")]
     keyring: std::sync::OnceLock<Keyring>,
     #[cfg(feature = "confidential")]
     own_name: tokio::sync::OnceCell<Who>,
-    #[cfg(feature = "confidential")]
-    pub(super) record_locks: super::records::RecordLocks,
     #[cfg(feature = "confidential")]
     pub(super) planned_spaces: super::records::PlannedSpaces,
 }
@@ -142,10 +178,10 @@ impl Writer {
         Self {
             client: client.splitting_records(),
             keystore,
+            path: Path::default(),
+            serves_keyring: false,
             #[cfg(feature = "confidential")]
             own_name: Default::default(),
-            #[cfg(feature = "confidential")]
-            record_locks: Default::default(),
             #[cfg(feature = "confidential")]
             planned_spaces: Default::default(),
             #[cfg(feature = "confidential")]
@@ -164,33 +200,56 @@ impl Writer {
         is_possible(self.client.shared.rules.genesis())
     }
 
-    pub(super) async fn submit(
+    /// Seals and salts `checked` as its spaces require, and submits it.
+    pub(super) async fn send(
         &self,
         checked: &Checked,
-        id: Option<(&Keystore, &str)>,
+        ids: Option<&Ids<'_>>,
         wait: Wait,
-    ) -> Result<Submitted, Error> {
+    ) -> Result<Sent, Error> {
         assert!(!checked.has_private_fields(), "records must be split first");
-        let operation = checked.operation.clone();
-        let spaces = &checked.spaces;
-
         if !checked.private_keys.is_empty() && self.has_spaces() {
-            return Box::pin(self.submit_sealed(operation, id, wait)).await;
+            return Box::pin(self.send_sealed(checked, ids, wait)).await;
         }
 
+        // The operation has passed the guard against the facts of its batch.
+        let client = self.client.without_lookups();
+        let named = ids.map(Ids::named);
+        let operation = checked.operation.clone();
+        let submitted = client.submit_salting(&checked.spaces, named, operation, wait);
+        Ok(Sent {
+            submitted: submitted.await?,
+            has_new_epoch: false,
+        })
+    }
+
+    /// Makes the next write look up the epoch of each confidential space again.
+    pub(super) fn expire_epochs(&self) {
         #[cfg(feature = "confidential")]
-        if checked.has_repeatable_salts && id.is_none() {
-            return Ok(self.client.submit_repeatably(spaces, operation).await?);
+        if let Some(keyring) = self.keyring.get() {
+            keyring.expire();
         }
-        Ok(self
-            .client
-            .submit_salting(spaces, id, operation, wait)
-            .await?)
+    }
+}
+
+impl Ids<'_> {
+    fn named(&self) -> (&Keystore, &str) {
+        (self.keystore, &self.signed)
     }
 }
 
 #[cfg(feature = "confidential")]
 impl Writer {
+    pub(super) fn of_keyring(keyring: &Keyring) -> Self {
+        let client = keyring.client().clone();
+        Self {
+            serves_keyring: true,
+            keyring: keyring.clone().into(),
+            client: client.clone(),
+            ..Self::new(client, None)
+        }
+    }
+
     pub(super) fn keyring(&self) -> Result<&Keyring, Error> {
         if let Some(keyring) = self.keyring.get() {
             return Ok(keyring);
@@ -212,14 +271,27 @@ impl Writer {
         name.cloned().map_err(Error::of_confidential)
     }
 
-    async fn submit_sealed(
+    async fn send_sealed(
         &self,
-        operation: Bytes,
-        id: Option<(&Keystore, &str)>,
+        checked: &Checked,
+        ids: Option<&Ids<'_>>,
         wait: Wait,
-    ) -> Result<Submitted, Error> {
-        let submitted = self.keyring()?.submit(operation, id, wait).await;
-        submitted.map_err(Error::of_confidential)
+    ) -> Result<Sent, Error> {
+        let keyring = self.keyring()?;
+        let write = Sealing {
+            operation: &checked.operation,
+            forgettable: &checked.spaces,
+            id: ids.map(|ids| ids.plan.as_str()),
+        };
+
+        let sent = keyring
+            .seal_and_send(&write, ids.map(Ids::named), wait)
+            .await;
+        let (submitted, has_new_epoch) = sent.map_err(Error::of_confidential)?;
+        Ok(Sent {
+            submitted,
+            has_new_epoch,
+        })
     }
 
     /// Returns the key under which the ledger stores the values of `key`. Without a genesis file,
@@ -237,12 +309,7 @@ impl Writer {
 
 #[cfg(not(feature = "confidential"))]
 impl Writer {
-    async fn submit_sealed(
-        &self,
-        _: Bytes,
-        _: Option<(&Keystore, &str)>,
-        _: Wait,
-    ) -> Result<Submitted, Error> {
+    async fn send_sealed(&self, _: &Checked, _: Option<&Ids<'_>>, _: Wait) -> Result<Sent, Error> {
         Err(Error::unsupported(
             "writing under _private/ needs the feature `confidential` of consortium-client, so \
              nothing was sent",
@@ -272,20 +339,7 @@ impl Keyring {
 /// Chooses the storage of a write that is signed later.
 #[cfg(feature = "confidential")]
 async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, ClientError> {
-    // If all keys are encrypted, the guard has nothing to find, and sealing checks their spaces.
-    if !private_keys(&operation).is_empty() && is_private_write(&operation) {
-        let shared = &client.shared;
-        shared
-            .require_protection(&operation, Instant::now())
-            .await?;
-        return Ok(Storage {
-            operation,
-            forgettable: Vec::new(),
-            is_confidential: true,
-        });
-    }
-
-    let checked = Checked::of(client, operation).await?;
+    let checked = Checked::for_keyring(client, operation).await?;
     Ok(Storage {
         is_confidential: !checked.private_keys.is_empty(),
         operation: checked.operation,
@@ -297,116 +351,48 @@ impl Entries {
     /// Checks any encoded `operation` against spaces that are at most a second old, or newer than
     /// the last call of [`Client::expire_spaces`].
     pub async fn check(&self, operation: Bytes) -> Result<Checked, Error> {
-        let client = &self.writer()?.client;
+        let guard = self.guard()?;
         let operation = Box::pin(self.with_erasure_counts(operation)).await?;
-        let checked = Checked::of(client, operation).await?;
-        #[cfg(feature = "confidential")]
-        let checked = {
-            let mistyped = Box::pin(self.mistyped_record(&checked)).await;
-            Checked {
-                mistyped,
-                ..checked
-            }
-        };
+        let checked = self.inspect(guard, operation).await?;
+        self.require_types(&checked).await?;
         Ok(checked)
     }
 
-    /// Checks a write that has an `id`. If these very bytes have executed with it, an upgrade or a
-    /// new rulebook does not refuse them, and submitting them only returns their first result.
-    pub async fn check_retry(&self, operation: Bytes, id: &str) -> Result<Checked, Error> {
-        let refusal = match self.check(operation.clone()).await {
-            Err(error) if is_refusal(&error) => error,
-            checked => return checked,
-        };
-
-        let writer = self.writer()?;
-        let named = (&writer.keystore()?, id);
-        match Box::pin(writer.client.outcome_if_repeated(named, &operation)).await? {
-            Some(outcome) => Ok(Checked {
-                operation,
-                first_outcome: Some(outcome),
-                ..Checked::default()
-            }),
-            None => Err(refusal),
-        }
-    }
-
-    /// Encrypts, salts, signs and uploads as the spaces require. A rejection is not an error here.
-    pub async fn submit(
+    /// Runs the `guard` for an `operation` that has its counts of erasures.
+    pub(super) async fn inspect(
         &self,
-        checked: &Checked,
-        id: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<Submitted, Error> {
-        let (submitted, _) = self.submit_naming_keys(checked, id, wait).await?;
-        Ok(submitted)
-    }
-
-    /// Like [`Entries::submit`], but also returns the keys that the operation changes, including
-    /// those that a template has given.
-    pub async fn submit_naming_keys(
-        &self,
-        checked: &Checked,
-        id: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<(Submitted, Vec<Bytes>), Error> {
-        match (self.submit_or_refuse(checked, id, wait).await, id) {
-            (Err(error), Some(named)) => Err(self.explain_refusal(named, error).await),
-            (outcome, _) => outcome,
-        }
-    }
-
-    /// Like [`Entries::submit_naming_keys`], but the caller must check that a refusal does not deny
-    /// an earlier attempt.
-    pub(super) async fn submit_or_refuse(
-        &self,
-        checked: &Checked,
-        id: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<(Submitted, Vec<Bytes>), Error> {
-        match (self.submit_checked(checked, id, wait).await, id) {
-            (Err(Error::Client(error)), Some(named)) => {
-                Err(self.explain_conflict(checked, named, error).await)
-            }
-            (outcome, _) => outcome,
-        }
-    }
-
-    #[crate::compiled_once]
-    async fn submit_checked(
-        &self,
-        checked: &Checked,
-        id: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<(Submitted, Vec<Bytes>), Error> {
-        if let Some(outcome) = checked.first_outcome.clone() {
-            return Ok(((*outcome)?, changed_keys(&checked.operation)));
-        }
-
+        guard: &Client,
+        operation: Bytes,
+    ) -> Result<Checked, ClientError> {
         #[cfg(feature = "confidential")]
-        if let Some((key, mismatch)) = &checked.mistyped {
-            // The first attempt may have executed under an earlier rulebook.
-            let client = &self.writer()?.client;
-            let earlier = match id {
-                Some(id) => Box::pin(client.first_attempt(id, Vec::new())).await?,
-                None => None,
-            };
-            if earlier.is_none() {
-                return Err(Error::record(key, mismatch.clone()));
-            }
+        if self.serves_keyring() {
+            return Checked::for_keyring(guard, operation).await;
         }
+        Checked::of(guard, operation).await
+    }
 
+    /// Fails if a secret record of `checked` does not fit its fields, which members cannot see.
+    #[cfg_attr(not(feature = "confidential"), expect(unused_variables))]
+    pub(super) async fn require_types(&self, checked: &Checked) -> Result<(), Error> {
         #[cfg(feature = "confidential")]
-        if checked.needs_plan() {
-            return Box::pin(self.submit_records(checked, id)).await;
+        if !self.serves_keyring()
+            && let Some((key, mismatch)) = Box::pin(self.mistyped_record(checked)).await
+        {
+            return Err(Error::record(&key, mismatch));
         }
-        let submitted = self.writer()?.submit(checked, id, wait).await?;
+        Ok(())
+    }
 
-        // The height is verified only if there is a result.
-        if submitted.result.is_some() {
-            self.include(submitted.height);
-        }
-        Ok((submitted, changed_keys(&checked.operation)))
+    /// Returns whether a plain value for `key` would be salted.
+    pub(super) async fn is_forgettable(&self, key: &[u8]) -> Result<bool, Error> {
+        let put = kv::Operation::Put { key, value: &[] }.to_bytes();
+        let checked = Checked::of(self.guard()?, put.map_err(Error::invalid)?.into());
+        Ok(!checked.await?.spaces.is_empty())
+    }
+
+    pub(super) fn serves_keyring(&self) -> bool {
+        let writer = self.writer.as_ref();
+        writer.is_some_and(|writer| writer.serves_keyring)
     }
 
     pub(super) fn writer(&self) -> Result<&Writer, Error> {
@@ -426,26 +412,6 @@ impl Entries {
 
 #[cfg(feature = "confidential")]
 impl Entries {
-    /// Returns `operation` with its confidential keys and values encrypted. Pass the result only to
-    /// [`Client::dry_run`], which checks it and salts its other values.
-    pub async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {
-        let checked = Box::pin(self.check_for_trial(operation)).await?;
-        if checked.needs_plan() {
-            return Box::pin(self.split_for_dry_run(&checked)).await;
-        }
-        self.seal_values_for_dry_run(checked.operation).await
-    }
-
-    /// Like [`Entries::check`] with current spaces, for an operation that is no retry.
-    pub(super) async fn check_for_trial(&self, operation: Bytes) -> Result<Checked, Error> {
-        self.writer()?.client.expire_spaces();
-        let checked = self.check(operation).await?;
-        match &checked.mistyped {
-            Some((key, mismatch)) => Err(Error::record(key, mismatch.clone())),
-            None => Ok(checked),
-        }
-    }
-
     pub(super) async fn seal_values_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {
         let writer = self.writer()?;
         if !writer.has_spaces() || private_keys(&operation).is_empty() {

@@ -58,6 +58,8 @@ pub struct Change {
     pub(crate) error: Option<Box<ConfidentialError>>,
     /// The stored keys and values of the parts that the transaction has written for this record.
     pub(crate) parts: Vec<(Bytes, Bytes)>,
+    /// The version that the transaction has required of a record with parts, and so has replaced.
+    pub(crate) replaced_version: Option<u64>,
     pub(super) detail: Option<Detail>,
 }
 
@@ -143,6 +145,7 @@ impl Change {
             is_decrypted: false,
             error: None,
             parts: Vec::new(),
+            replaced_version: None,
             detail: None,
         }
     }

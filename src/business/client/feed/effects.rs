@@ -8,7 +8,7 @@ use consortium_application::kv;
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{self, Act, Done, is_own};
 use consortium_records::{
-    FieldSpace, Operation, RULEBOOK, Transaction, is_for_fields, record_of_part,
+    Condition, FieldSpace, Operation, RULEBOOK, Transaction, is_for_fields, record_of_part,
 };
 
 use super::change::Detail;
@@ -188,8 +188,18 @@ fn writes(base: &Change, transaction: Transaction) -> Vec<Change> {
         }
     }
 
+    let mut replaced_versions = BTreeMap::new();
+    for (key, condition) in transaction.conditions {
+        if let Condition::Version(number) = condition
+            && parts.contains_key(&key)
+        {
+            replaced_versions.insert(key, number);
+        }
+    }
+
     let changes = transaction.changes.into_iter();
     Vec::from_iter(changes.map(|(key, value)| Change {
+        replaced_version: replaced_versions.remove(&key),
         parts: parts.remove(&key).unwrap_or_default(),
         ..write(base, key, value)
     }))

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_engine_client::unstable::{
-    Answers, Attested, BATCH_MAX, Batcher, Crowd, PATH_BYTES_MAX, ProofReader, Prover, Request,
-    State, is_about_route, malformed,
+    Answers, Attested, BATCH_MAX, Batcher, PATH_BYTES_MAX, ProofReader, Prover, Request, State,
+    is_about_route, malformed,
 };
 use consortium_records::Query;
 use futures_util::{FutureExt, TryFutureExt};
@@ -21,8 +21,6 @@ use futures_util::{FutureExt, TryFutureExt};
 use crate::Proved;
 use crate::{AskError, Members, Page, TrustRoot};
 
-/// A query waits this long for an earlier one, which is little beside a distant round trip.
-const PATIENCE: Duration = Duration::from_millis(5);
 /// The time after which the queries of a batch are read alone instead.
 const BATCH_LIMIT: Duration = Duration::from_secs(2);
 /// The longest query that is shared, so that a full batch fits into a URL in hex.
@@ -42,8 +40,8 @@ impl Proved for Pages {
 }
 
 impl SharedQueries {
-    pub(crate) fn new(writes: Crowd) -> Self {
-        Self(Batcher::new(PATIENCE, writes))
+    pub(crate) fn new() -> Self {
+        Self(Batcher::new())
     }
 
     /// Like [`Members::query_since`]. All callers must pass the same members and root of trust.

@@ -129,7 +129,7 @@ impl From<engine::Client> for Client {
         let engine = Arc::clone(shared_of(&client));
         let shared = Arc::new(Shared {
             uploads: uploads::Queue::new(),
-            queries: SharedQueries::new(engine.writes.clone()),
+            queries: SharedQueries::new(),
             guard: Guard::new(&engine.rules, &engine.parameters),
             engine,
         });

@@ -1,6 +1,7 @@
 //! Asks the members whether a write would pass now, without showing them its secrets.
 
 use consortium_api::DryRun;
+use tokio::time::Instant;
 
 use crate::{Client, ClientError};
 
@@ -19,8 +20,13 @@ impl Client {
     /// [`ClientError::Refused`] if the operation is invalid or of another kind, or if the client's
     /// token may not read a key on which the result depends. Otherwise fails like [`Client::get`].
     pub async fn dry_run(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
+        let client = self.checking_as_of(Instant::now());
+        client.dry_run_as_checked(operation).await
+    }
+
+    /// Like [`Client::dry_run`], but with the spaces that this clone's guard accepts.
+    pub(crate) async fn dry_run_as_checked(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
         self.shared.refuse_unsealed(operation)?;
-        self.expire_spaces();
         let operation = self.with_stand_ins(operation).await?;
         self.shared.dry_run_unchecked(&operation).await
     }

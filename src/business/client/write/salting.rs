@@ -14,7 +14,6 @@ use consortium_engine_client::unstable::{invalid, random_bytes};
 use consortium_records::wanted::plain_keys;
 use consortium_records::{Condition, Operation, Transaction, digest_in, stand_in, with_size_class};
 
-use super::first_attempt::may_hide_retry;
 use crate::{Client, ClientError, Keystore};
 
 /// What a writer needs to know about a space whose values can be erased.
@@ -180,20 +179,9 @@ impl<'a> Salting<'a> {
         named: Option<(&Keystore, &str)>,
         operation: &[u8],
     ) -> Result<Submitted, ClientError> {
-        let outcome = match self.operation(operation).await {
-            Ok(salted) => {
-                let sized = self.sized(&salted).unwrap_or(salted).into();
-                self.client.submit_with(named, sized, &self.values).await
-            }
-            Err(error) => Err(error),
-        };
-
-        match (named, outcome) {
-            (Some(named), Err(error)) if may_hide_retry(&error) => {
-                Box::pin(self.recognise(named, operation, error)).await
-            }
-            (_, outcome) => outcome,
-        }
+        let salted = self.operation(operation).await?;
+        let sized = self.sized(&salted).unwrap_or(salted).into();
+        self.client.submit_with(named, sized, &self.values).await
     }
 
     /// Returns the forms in which `operation` would have been signed on `chain`. An attempt

@@ -339,7 +339,7 @@ impl Entries {
         let mut last = None;
         for part in parts.own {
             let id = id.map(|id| format!("part {}", sha256(&[id.as_bytes(), &part])));
-            last = Some(Box::pin(self.execute(Action::Forget(part), id.as_deref())).await?);
+            last = Some(Box::pin(self.execute(Action::Forget(part), id.as_deref(), false)).await?);
         }
         let Some(mut written) = last else {
             return Err(Error::invalid(format!(

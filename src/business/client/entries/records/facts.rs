@@ -116,7 +116,14 @@ impl Opening {
     }
 
     async fn current_with_erasures(&self, key: &Bytes) -> Result<Current, Error> {
-        let erasures = self.ledger.shared_erasure_count(key.clone());
+        let known = self.ledger.facts.as_ref();
+        let known = known.and_then(|facts| facts.erasures.get(key).copied());
+        let erasures = async {
+            match known {
+                Some(count) => Ok(count),
+                None => self.ledger.erasure_count(key).await,
+            }
+        };
         let both = try_join(self.current(key, None), erasures);
         let (mut current, erasures) = both.await?;
 

@@ -34,6 +34,7 @@ impl<'a> FollowedRecords<'a> {
                 && may_have_parts(key, value)
             {
                 records.push((key, value));
+                opening.versions.supply_number(change);
                 for (part_key, envelope) in &change.parts {
                     let mut part = Entry::new(part_key.clone(), Content::Value(envelope.clone()));
                     part.set_write(change);

@@ -23,9 +23,8 @@ mod pending;
 mod plan;
 pub(crate) mod preview;
 pub(crate) mod queued;
-pub(crate) mod read_ahead;
+mod read_ahead;
 mod request;
-mod reused_id;
 mod rulebooks;
 mod rules;
 mod seen;
@@ -45,7 +44,6 @@ pub use self::erasure::ErasableParts;
 pub(super) use self::open::Depth;
 pub(super) use self::read_ahead::PlannedSpaces;
 pub(super) use self::rulebooks::Rulebooks;
-pub(super) use self::write::RecordLocks;
 use crate::confidential::is_private;
 
 /// Returns whether the stored `value` of `key` has the form of a record with parts. Only the

@@ -14,7 +14,6 @@ use consortium_records::{Condition, FieldSet, Mode, Transaction, Who};
 use consortium_rulebook::{Mismatch, Rulebook, Space};
 
 use super::object::Object;
-use super::read_ahead::outline_of;
 use super::split::{check_names, is_declared_in, is_deletion, is_private_in};
 use crate::confidential::{Form, split};
 use crate::entries::Error;
@@ -241,10 +240,4 @@ fn take_sets(form: &mut Form) -> Vec<FieldSet> {
             .map_or_else(Vec::new, |update| update.sets),
         Form::Get | Form::Write | Form::Transact | Form::Accept(..) => Vec::new(),
     }
-}
-
-/// Returns the keys that `operation` writes.
-pub(super) fn written_keys(operation: &[u8]) -> BTreeSet<Bytes> {
-    let changes = outline_of(operation).changes;
-    changes.into_iter().map(|(key, _)| key).collect()
 }

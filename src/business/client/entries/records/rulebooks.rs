@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_committee::Height;
-use consortium_engine_client::unstable::{facts_needed_since, lock};
+use consortium_engine_client::unstable::lock;
 use consortium_records::{LIMIT_MAX, Moment, Query, RULEBOOK, RULEBOOK_PARTIES, RulebookParties};
 use consortium_rulebook::{Group, Rulebook};
 use tokio::time::Instant;
@@ -196,10 +196,9 @@ impl Entries {
         &self,
         block: Block,
     ) -> Result<Option<(Block, Arc<Rulebook>)>, Error> {
-        let asked_at = if block == FUTURE {
-            facts_needed_since()
-        } else {
-            Instant::now()
+        let asked_at = match &self.facts {
+            Some(facts) if block == FUTURE => facts.since(),
+            Some(_) | None => Instant::now(),
         };
         let reader = self.ledger_reader();
         let rulebooks = &reader.rulebooks;
@@ -314,7 +313,7 @@ impl Entries {
             from: None,
             limit: LIMIT_MAX,
         };
-        let first = origin.page(query).await?;
+        let first = self.page_of(origin, query).await?;
         let time_us = first.time_us;
 
         let mut blocks = Adoptions::new();

@@ -15,7 +15,10 @@ use crate::entries::{Checked, Entries, StoredForm};
 impl Entries {
     /// Returns the key of the first secret value in `checked` that does not fit its space, and what
     /// is wrong with it. An operation without secret values needs no request.
-    pub(crate) async fn mistyped_record(&self, checked: &Checked) -> Option<(Bytes, Mismatch)> {
+    pub(in crate::entries) async fn mistyped_record(
+        &self,
+        checked: &Checked,
+    ) -> Option<(Bytes, Mismatch)> {
         self.mistyped_among(secret_values(checked)).await
     }
 

@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use consortium_engine_client::unstable::{lock, sharing_facts};
+use consortium_committee::Height;
+use consortium_engine_client::unstable::lock;
 use consortium_records::{Moment, Query};
 use futures_util::future::BoxFuture;
 
@@ -16,6 +17,7 @@ use super::seen::Seen;
 use crate::entries::listing::PAGE_ITEMS;
 use crate::entries::reader::Fetching;
 use crate::entries::{Entries, Entry, Error, Hidden};
+use crate::feed::Change;
 
 /// One version of a key.
 #[derive(Clone)]
@@ -58,9 +60,26 @@ pub(super) struct Versions {
     by_time: Mutex<BTreeMap<Bytes, Vec<(Entry, u64)>>>,
     /// The time of the newest version so far.
     newest_us: AtomicU64,
+    /// The numbers of the versions that a follower has seen, by key, height and stored value.
+    followed: BTreeMap<(Bytes, Height, Bytes), u64>,
 }
 
 impl Versions {
+    /// Adds the number of the version that the verified `change` has written, if its transaction
+    /// shows that. The value has a reference to a new part, so no other version has the same.
+    pub(super) fn supply_number(&mut self, change: &Change) {
+        if let (Some(value), Some(replaced)) = (&change.value, change.replaced_version) {
+            let version = (change.stored_key.clone(), change.height, value.clone());
+            self.followed.insert(version, replaced + 1);
+        }
+    }
+
+    fn followed_number(&self, entry: &Entry) -> Option<u64> {
+        let value = stored_value(entry)?.clone();
+        let version = (entry.key.clone(), entry.height?, value);
+        self.followed.get(&version).copied()
+    }
+
     /// Adds a stored version that has been read already.
     pub(super) fn supply(&self, entry: &Entry) {
         let time_us = entry.time_us.unwrap_or(0);
@@ -167,8 +186,18 @@ impl Opening {
     /// Finds the number of a version that a follower has seen, and that may have been replaced
     /// since.
     pub(super) async fn number_of(&self, entry: &Entry) -> Result<Option<u64>, Error> {
-        // A follower asks this for many records at once, so they share requests like writes do.
-        let last = sharing_facts(Box::pin(self.read_stored(&entry.key, entry.time_us))).await?;
+        if let Some(number) = self.versions.followed_number(entry) {
+            return Ok(Some(number));
+        }
+
+        // A follower asks this for many records at once, so they share their requests.
+        let entries = Entries {
+            at: entry.time_us.map(Moment::Time),
+            fetching: Fetching::All,
+            shares_queries: true,
+            ..self.ledger.clone()
+        };
+        let last = read_boxed(&entries, entry.key.clone()).await?;
         let is_own =
             |other: &Entry| block_of(other) == block_of(entry) && other.content == entry.content;
         if is_own(&last) || last.version.is_none() {

@@ -35,7 +35,7 @@ use consortium_application::{Service, kv, offers};
 use consortium_blocks::Parameters;
 use consortium_blocks::proof::Proved;
 use consortium_engine_client::unstable::{
-    Checking, QueuedCheck, Safeguard, facts_needed_since, invalid, lock, timed_out,
+    Checking, QueuedCheck, Safeguard, invalid, lock, timed_out,
 };
 use consortium_records::wanted::plain_keys;
 use consortium_records::{Code, private_key_with_value};
@@ -70,6 +70,8 @@ pub(crate) struct Policy {
     skips_lookups: bool,
     /// Whether the caller takes the private fields out of its records before it signs them.
     splits_records: bool,
+    /// If it is set, the spaces must have been read after this time, and need be no newer.
+    as_of: Option<Instant>,
 }
 
 /// The check as one clone of a client applies it. The engine's client calls it before it signs.
@@ -134,8 +136,7 @@ impl Guard {
     }
 
     fn expire_spaces(&self) {
-        let mut expired_at = lock(&self.expired_at);
-        *expired_at = (*expired_at).max(Some(facts_needed_since()));
+        *lock(&self.expired_at) = Some(Instant::now());
     }
 }
 
@@ -166,7 +167,17 @@ impl Client {
         })
     }
 
-    /// Makes the next check read the spaces again, unless the current write has done so already.
+    /// Returns a clone that checks operations which have arrived before `time`. All its checks share
+    /// one read of the spaces, which begins after that time.
+    #[must_use]
+    pub(crate) fn checking_as_of(&self, time: Instant) -> Self {
+        self.with_policy(Policy {
+            as_of: Some(time),
+            ..self.checks.policy
+        })
+    }
+
+    /// Makes the next check read the spaces again.
     pub fn expire_spaces(&self) {
         self.shared.guard.expire_spaces();
     }
@@ -235,11 +246,12 @@ impl Checks {
     }
 
     fn conditions(&self, will_be_sealed: bool) -> Check {
+        let as_of = self.policy.as_of;
         Check {
             will_be_sealed,
             will_be_split: self.policy.splits_records,
-            asked_at: Instant::now(),
-            expired_at: *lock(&self.shared.guard.expired_at),
+            asked_at: as_of.unwrap_or_else(Instant::now),
+            expired_at: as_of.or_else(|| *lock(&self.shared.guard.expired_at)),
         }
     }
 }
