@@ -203,8 +203,7 @@ fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
 }
 
 #[test]
-#[ignore = "long: further combinations of faults"]
-fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it() {
+fn a_backup_from_before_a_change_of_key_repeats_nothing_that_the_new_key_has_signed() {
     let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
         return;
     };
@@ -212,12 +211,30 @@ fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it
     rig.kill("apply");
     rig.local("SELECT ledger.put('a', 't/a', '1')");
     rig.copy_database("bob", "backup");
-    rig.outbox(&["--key=shop"]);
-    assert_eq!(rig.settled(), "a|executed|");
+
+    // The backup lacks the new key, a request that it executes, and one that a member holds back.
+    let member = Withholder::new(&rig.bob_url());
+    member.withhold("t/kept", 503, ProblemCode::NotReady);
+    rig.outbox_through(&member, "shop");
+    let lost = "SELECT ledger.put('lost', 't/lost', '1')";
+    let held_back = "SELECT ledger.put('kept', 't/kept', '1')";
+    rig.local(lost);
+    assert_eq!(rig.settled(), "a|executed|\nlost|executed|");
+    rig.local(held_back);
+    let kept = member.kept();
+
     rig.copy_database("backup", "bob");
     rig.outbox(&["--key=erp"]);
-    assert_eq!(rig.settled(), "a|unknown|");
-    assert_eq!(rig.versions("t/a"), 1);
+    assert_says(&rig.settled(), "a|executed|");
+    rig.local(lost);
+    rig.local(held_back);
+    let settled = rig.settled();
+    assert_says(&settled, "lost|executed|");
+    assert_says(&settled, "kept|executed|");
+    assert_says(&member.release(&kept), "expired");
+    for key in ["t/a", "t/lost", "t/kept"] {
+        assert_eq!(rig.versions(key), 1, "{key}");
+    }
 }
 
 #[test]

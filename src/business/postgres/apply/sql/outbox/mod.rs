@@ -20,7 +20,9 @@
 //! all requests therefore wait behind a *fence*, which is the last expiry of the old key. That
 //! includes later requests, because they may repeat one that a failover has lost. A restored
 //! database may not know of a change, so nothing is signed until it has caught up with the ledger.
+//! The [announcement] of each later key then makes it a former one, and raises the fence.
 
+mod announcement;
 mod erasures;
 mod holds;
 mod request;
@@ -36,15 +38,15 @@ use consortium_application::{Application, kv};
 use consortium_client::blocks::Genesis;
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
-use consortium_client::unstable::rejection_of;
+use consortium_client::unstable::has_lost_race;
 use consortium_client::{Keystore, Page};
-use consortium_records::unstable::{Cause, is_total_key};
-use consortium_records::{Code, Operation, Records, Update};
+use consortium_records::{Operation, Records, Update};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+use self::announcement::Identity;
 pub(super) use self::erasures::check_erasures;
-use self::request::{created_key, empty_operation, erased_record, transaction_of};
+use self::request::{created_key, empty_operation, erased_record};
 pub(super) use self::sender::send;
 use self::window::Window;
 use super::state::Saved;
@@ -114,12 +116,15 @@ pub(super) struct Outbox {
     saved_height: u64,
     /// The number of events that the ledger had when the outbox was opened.
     opened_at: u64,
+    /// The height of the ledger then.
+    opened_height: u64,
     window: Window,
-    /// The bits by which most other transactions of our key can be told from requests.
-    tag: u64,
+    identity: Identity,
     key: Vec<u8>,
     former_keys: Vec<Vec<u8>>,
     former_until: u64,
+    /// Whether an announcement has changed these two since they were written.
+    has_new_fence: bool,
     /// The member to which our key belongs.
     member: Option<String>,
     outcomes: BTreeMap<i64, Outcome>,
@@ -197,8 +202,8 @@ impl Outbox {
 
     async fn load(client: &Client, now: &Page, member: Option<String>) -> Result<Self, Halt> {
         let open = "UPDATE consortium.outbox SET opened_at = $1
-            RETURNING next, height, window_blocks, get_byte(uuid_send(identity), 0)::bigint,
-                former_until, key, former_keys";
+            RETURNING next, height, window_blocks, uuid_send(identity), former_until, key,
+                former_keys";
         let opened_at = now.sequence.cast_signed();
         let values = [(&opened_at as _, Type::INT8)];
         let row = client.query_typed_one(open, &values).await?;
@@ -209,11 +214,13 @@ impl Outbox {
             height: number(1),
             saved_height: number(1),
             opened_at: now.sequence,
+            opened_height: now.height.0,
             window: Window(number(2)),
-            tag: number(3),
+            identity: Identity(row.get(3)),
             former_until: number(4),
             key: row.get(5),
             former_keys: row.get(6),
+            has_new_fence: false,
             member,
             outcomes: BTreeMap::new(),
             doubtful: Vec::new(),
@@ -225,17 +232,27 @@ impl Outbox {
     async fn change_key(&mut self, client: &Client, keyring: &Keyring) -> Result<(), Halt> {
         // The old key has signed nothing since we took the lock, so it saw no later height.
         let end = self.window.end_after(make_block(keyring).await?);
+        let key = keyring.client().public().as_bytes().to_vec();
+        let former = mem::replace(&mut self.key, key);
+        self.add_former_key(former, end);
+        self.write_keys(client).await
+    }
+
+    /// Lets the events of `key` settle requests up to the height `end`, and waits for that.
+    fn add_former_key(&mut self, key: Vec<u8>, end: u64) {
         if self.height >= self.former_until {
             self.former_keys.clear();
         }
+        if !self.former_keys.contains(&key) {
+            self.former_keys.push(key);
+        }
+        self.former_until = self.former_until.max(end);
+    }
 
-        let key = keyring.client().public().as_bytes().to_vec();
-        self.former_keys.push(mem::replace(&mut self.key, key));
-        self.former_until = end;
-
+    async fn write_keys(&self, client: &Client) -> Result<(), Halt> {
         let update = "UPDATE consortium.outbox SET key = $1, former_keys = $2, former_until = $3,
             fence = $3";
-        let end = end.cast_signed();
+        let end = self.former_until.cast_signed();
         let values = [
             (&self.key as _, Type::BYTEA),
             (&self.former_keys as _, Type::BYTEA_ARRAY),
@@ -277,12 +294,24 @@ impl Outbox {
 
         let is_awaited =
             height >= self.window.end_after(self.saved_height) || self.next == self.opened_at;
-        if (event.client_sequence >> 2) & 0xff != self.tag {
+        if !self.identity.has_tagged(event.client_sequence) {
             return is_awaited;
         }
 
-        let sequence = (event.client_sequence & !ATTEMPT_MASK).cast_signed();
         let signer = &event.client.as_bytes()[..];
+        if event.client_sequence == self.identity.announcement_of(&event.client) {
+            if signer == self.key {
+                return is_awaited;
+            }
+
+            // That key may have signed requests until this process took over.
+            let end = self.window.end_after(height.max(self.opened_height));
+            self.add_former_key(signer.to_vec(), end);
+            self.has_new_fence = true;
+            return true;
+        }
+
+        let sequence = (event.client_sequence & !ATTEMPT_MASK).cast_signed();
         let is_former =
             height <= self.former_until && self.former_keys.iter().any(|key| key == signer);
         let member = event
@@ -295,8 +324,8 @@ impl Outbox {
             self.has_erasures |= outcome.executed.is_some();
             self.outcomes.insert(sequence, outcome);
         } else if member.is_some() && member == self.member.as_deref() {
-            // The outbox may have had this key after this copy of the database was made. A name has
-            // no proof, so the event cannot settle the request.
+            // An earlier release may have changed to this key without announcing it. A name has no
+            // proof, so the event cannot settle the request.
             self.doubtful.push(sequence);
         } else {
             return is_awaited;
@@ -306,6 +335,10 @@ impl Outbox {
 
     /// Writes the outcomes and the position, and returns whether a request has changed.
     pub(super) async fn write(&mut self, client: &Client) -> Result<bool, Halt> {
+        if mem::take(&mut self.has_new_fence) {
+            self.write_keys(client).await?;
+        }
+
         let mut has_changed = !self.outcomes.is_empty();
         if has_changed {
             settle(client, &mem::take(&mut self.outcomes), self.window).await?;
@@ -353,8 +386,7 @@ impl Outcome {
                 Operation::from_bytes(&operation),
                 Ok(Operation::Accept(..) | Operation::AcceptUpdate(..))
             );
-        let is_stale = code == Code::StaleEpoch as u16 && !is_acceptance;
-        let may_repeat = is_stale || has_lost_race(&operation, &event.result);
+        let may_repeat = has_lost_race(&operation, &event.result);
         let result = event.result.encoding.read(&event.result.value);
         let result = result.unwrap_or_default();
         let text = plain(&String::from_utf8_lossy(Update::without_values(&result)));
@@ -401,25 +433,6 @@ impl Outcome {
 
         outcome
     }
-}
-
-/// Returns whether another write has changed a total with which `operation` was checked.
-fn has_lost_race(operation: &[u8], result: &consortium_api::Outcome) -> bool {
-    if result.code != Code::Unmet as u16 {
-        return false;
-    }
-
-    let cause = rejection_of(result, &[]).cause;
-    let Cause::Condition(index) = cause else {
-        return cause == Cause::Guard;
-    };
-
-    // The position is that in an agreement's terms, which would fail in the same way again.
-    let conditions = transaction_of(operation).conditions;
-    !Operation::has_agreement_tag(operation)
-        && conditions
-            .get(index)
-            .is_some_and(|(key, _)| is_total_key(key))
 }
 
 /// Gives the requests whose key was only a prefix the keys that their records have got.

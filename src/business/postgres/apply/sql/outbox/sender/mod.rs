@@ -25,16 +25,17 @@ use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, PreparedWrite, private_keys};
 use consortium_client::entries::Entries;
+use consortium_client::unstable::has_lost_race;
 use consortium_health::{Reading, Task};
-use consortium_records::Code;
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 
 use self::prepare::Prepared;
+use super::announcement::Identity;
 use super::holds::Holds;
-use super::request::{COLUMNS, Request, Status, UnsentReason};
+use super::request::{COLUMNS, Request, Status, UnsentReason, empty_operation};
 use super::window::Window;
-use super::{ATTEMPT_MASK, entries, genesis, has_lost_race, make_block};
+use super::{ATTEMPT_MASK, entries, genesis, make_block};
 use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::rows::BATCH_BYTES_MAX;
@@ -84,6 +85,7 @@ struct Sender<'a> {
     suspects: BTreeMap<i64, Option<UnsentReason>>,
     /// Whether the keyring has seen a block that was made after the current requests were read.
     is_fresh: bool,
+    has_announced_key: bool,
     holds: Holds,
 }
 
@@ -143,6 +145,7 @@ impl<'a> Sender<'a> {
             executed: BTreeSet::new(),
             suspects: BTreeMap::new(),
             is_fresh: false,
+            has_announced_key: false,
             holds: Holds::default(),
         })
     }
@@ -186,7 +189,8 @@ impl<'a> Sender<'a> {
         // One statement has one snapshot, on which the choice of the expiry relies.
         let ask = format!(
             "SELECT {COLUMNS}, next, o.height, window_blocks, fence, opened_at, chain,
-                o.key AS signer
+                o.key AS signer, uuid_send(o.identity) AS outbox_identity,
+                cardinality(former_keys) > 0 AS has_had_other_key
             FROM consortium.requests r, consortium.outbox o
             WHERE is_one AND sequence = ANY ($1) AND state || '' IN ('pending', 'unknown')
                 AND executed IS NULL
@@ -212,7 +216,8 @@ impl<'a> Sender<'a> {
 
         let passed = self.tip.filter(|(_, events)| *events <= number("next"));
         let height = number("height").max(passed.map_or(0, |(height, _)| height));
-        let expiry = Window(number("window_blocks")).end_after(height);
+        let window = Window(number("window_blocks"));
+        let expiry = window.end_after(height);
         self.floor = self.floor.max(height);
         if mem::replace(&mut self.expiry, expiry) != expiry && !self.executed.is_empty() {
             self.executed.clear();
@@ -230,7 +235,30 @@ impl<'a> Sender<'a> {
             return Ok(Next::Events);
         }
 
+        if !self.has_announced_key && first.get::<_, bool>("has_had_other_key") {
+            let identity = Identity(first.get("outbox_identity"));
+            self.announce_key(&identity, window).await?;
+            return Ok(Next::Nothing);
+        }
+
         self.send(&requests, is_waiting).await
+    }
+
+    /// Tells every copy of the database that the outbox signs with this key.
+    async fn announce_key(&mut self, identity: &Identity, window: Window) -> Result<(), Halt> {
+        // The saved height can lag, and the announcement must outlast the next block.
+        let height = make_block(self.keyring).await?;
+        let announcement = Transaction {
+            sequence: identity.announcement_of(&self.keyring.client().public()),
+            expiry: Height(window.end_after(height + 1)),
+            operation: empty_operation(),
+        };
+
+        for result in self.keyring.submit_prepared(&[announcement]).await {
+            result?;
+        }
+        self.has_announced_key = true;
+        Ok(())
     }
 
     /// Returns the oldest requests that have neither executed nor been held back, and whether
@@ -367,10 +395,10 @@ impl<'a> Sender<'a> {
         for ((name, sent), result) in names.iter().zip(&group.transactions).zip(results) {
             let problem = match result {
                 Ok(outcome)
-                    if outcome.result.as_ref().is_some_and(|result| {
-                        result.code != Code::StaleEpoch as u16
-                            && !has_lost_race(&sent.operation, result)
-                    }) =>
+                    if outcome
+                        .result
+                        .as_ref()
+                        .is_some_and(|result| !has_lost_race(&sent.operation, result)) =>
                 {
                     self.executed.insert(*name);
                     self.suspects.remove(name);
