@@ -43,8 +43,8 @@ pub enum ClientError {
         problem: Problem,
     },
     /// The id or sequence number was already used for a different operation. That earlier operation
-    /// is not affected. If the client cannot prove that it was different, the error is
-    /// [`ClientError::Refused`] with the code `id_in_use` instead.
+    /// is not affected. If the client cannot prove that it was different, the error
+    /// [is in doubt](ClientError::is_in_doubt) instead.
     #[error("another operation has this id; use a new id for each operation")]
     Conflict,
     /// A response failed verification. Either the member is faulty, or the genesis file belongs to

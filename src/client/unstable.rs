@@ -17,8 +17,12 @@ pub use crate::read::withheld::since;
 pub use crate::write::client::{Shared, next_result, shared_of};
 pub use crate::write::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
 pub use crate::write::link::Link;
-pub use crate::write::probe::{Execution, ProvedAttempt, Recalled, id_in_use};
 pub use crate::write::result_quorum::TransactionResult;
+pub use crate::write::retry::decision::{
+    Fate, Likeness, Verdict, decide, depends_on_state, in_doubt,
+};
+pub use crate::write::retry::probe::{Execution, Recalled};
+pub use crate::write::retry::trace::{Attempt, Trace};
 pub use crate::write::route::Submission;
 pub use crate::write::safeguard::{
     Checking, QueuedCheck, Safeguard, may_have_confidential_spaces, with_safeguard,

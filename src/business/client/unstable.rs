@@ -15,6 +15,7 @@ pub use crate::entries::opened_change::step_opened;
 pub use crate::entries::preview::{DerivedRecord, derived_records};
 #[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
+pub use crate::entries::retry::rounds::has_lost_race;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};
 pub use crate::feed::position::{amid_removal, is_amid_removal};
 pub use crate::write::failed_key::rejection_of;

@@ -22,11 +22,12 @@ use super::ledger_height::LastSurvey;
 use super::link::Link;
 use super::queue::{Job, Queue};
 use super::result_quorum::{ResultQuorum, TransactionResult};
+use super::retry::former_keys;
 use super::route::{Submission, route};
 use super::safeguard::{Safeguard, needs_safeguard};
 use super::session::Session;
 use super::warnings::Warnings;
-use super::{bundles, dry_runs, former_keys, ids};
+use super::{bundles, dry_runs, ids};
 use crate::connect::DEFAULT_LIMIT;
 use crate::connect::batcher::Batcher;
 use crate::{
@@ -285,8 +286,8 @@ impl Client {
     /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
     /// for a different operation. If the members have pruned the first result, the error is
     /// [`ClientError::Refused`] with the code `already_executed` if the write has succeeded, or
-    /// `already_rejected` if it has failed. The code `id_in_use` means that a write with `id` has
-    /// executed which may be this one, so do not repeat it with another id.
+    /// `already_rejected` if it has failed. If the error [is in doubt](ClientError::is_in_doubt), a
+    /// write with `id` may have executed, so do not repeat it with another id.
     pub async fn submit_named(
         &self,
         keystore: &Keystore,
@@ -298,7 +299,12 @@ impl Client {
         self.shared.check_length(&operation)?;
 
         let check = self.check(&operation);
-        self.shared.beside_survey(Some(start), check).await?;
+        if let Err(refusal) = self.shared.beside_survey(Some(start), check).await {
+            let answer = self
+                .shared
+                .answer_refused(keystore, id, &operation, refusal);
+            return Box::pin(answer).await;
+        }
         Box::pin(self.send_with_id(keystore, id, operation, wait, start)).await
     }
 }

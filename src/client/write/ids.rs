@@ -22,7 +22,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_api::{ProblemCode, Submitted, Wait};
+use consortium_api::{Submitted, Wait};
 use consortium_blocks::{Feature, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, sha256};
@@ -30,8 +30,8 @@ use futures_util::future::try_join;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::probe::Recalled;
 use super::queue::{Job, JobId};
+use super::retry::decision::is_taken;
 use super::route::denied_too_late;
 use crate::connect::denial::is_denial;
 use crate::{Client, ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
@@ -99,41 +99,6 @@ impl Shared {
         self.ask_height_since(began_at).await
     }
 
-    /// Returns the answer to a write whose id a former key has used.
-    async fn result_of_former_key(
-        self: &Arc<Self>,
-        id: &str,
-        operation: &Bytes,
-        start: Instant,
-    ) -> Result<Option<Submitted>, ClientError> {
-        let error = match self.attempt_of_former_key(id, start).await {
-            Ok(None) => return Ok(None),
-            Ok(Some(former)) if former.operation == *operation => {
-                return Ok(Some(former.submitted));
-            }
-            Ok(Some(_)) => ClientError::Conflict,
-            Err(error) if error.has_code(ProblemCode::IdInUse) => error,
-            Err(error) => return Err(error),
-        };
-        let first = self.recalled_or(error, id, operation.clone()).await?;
-        Ok(Some(first))
-    }
-
-    /// Answers a write that must not be signed, because its id is already in the keystore or under
-    /// a former key. Fails with `error` if the members do not say what has executed with the id.
-    async fn recalled_or(
-        self: &Arc<Self>,
-        error: ClientError,
-        id: &str,
-        operation: Bytes,
-    ) -> Result<Submitted, ClientError> {
-        match Box::pin(self.recall(id, operation)).await? {
-            Recalled::Same(outcome) => *outcome,
-            Recalled::Other => Err(ClientError::Conflict),
-            Recalled::Unknown => Err(error),
-        }
-    }
-
     fn sign_with_id(&self, id: &str, operation: Bytes, expiry: Height) -> Kept {
         let transaction = Transaction {
             sequence: sequence_of(&self.secret.public(), id),
@@ -169,6 +134,9 @@ impl Client {
         let find_saved = || keystore.kept(shared.rules.chain(), &self.public(), id);
         let saved = find_saved()?;
         let is_repeated = saved.is_some();
+        if !is_repeated && shared.is_late_retry(keystore, id) {
+            return Box::pin(shared.answer_late(id, operation)).await;
+        }
 
         let height = async {
             if is_repeated {
@@ -192,7 +160,7 @@ impl Client {
         };
         let refusal = match send(saved).await {
             Err(error) if error == ClientError::Conflict => error,
-            Err(error) if error.has_code(ProblemCode::IdInUse) => error,
+            Err(error) if is_taken(&error) => error,
             result => return result,
         };
 
@@ -200,20 +168,16 @@ impl Client {
             return Err(refusal);
         };
         if saved.operation != Digest::of(Domain::Operation, &operation) {
-            return shared.recalled_or(refusal, id, operation.clone()).await;
+            return Box::pin(shared.answer_unlike_saved(id, operation.clone())).await;
         }
         if refusal == ClientError::Conflict {
             return Err(refusal);
         }
 
-        // A former key has executed the same operation, and the ledger cannot see with which id.
         // These rare steps have large futures.
-        let is_complete = Box::pin(shared.refresh_former_keys(start)).await?;
-        if let Some(first) = Box::pin(shared.result_of_former_key(id, &operation, start)).await? {
+        let twin = shared.answer_twin(id, &operation, refusal, start);
+        if let Some(first) = Box::pin(twin).await? {
             return Ok(first);
-        }
-        if !is_complete {
-            return Err(refusal);
         }
 
         // This expiry confirms that the id is new. It is not saved, so that a retry looks again.

@@ -60,7 +60,7 @@ impl Deliveries {
         &self.envelopes
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.envelopes.is_empty() && self.repeated.is_empty()
     }
 

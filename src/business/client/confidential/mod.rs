@@ -66,7 +66,7 @@ pub(crate) use self::prepared::Storage;
 #[cfg(feature = "confidential")]
 pub use self::record_proof::{CheckedRule, ProvedRecord, RecordFile, ShownPart, ShownRecord};
 #[cfg(feature = "confidential")]
-pub(crate) use self::sealing::Sealing;
+pub(crate) use self::sealing::{Earlier, Sealing};
 #[cfg(feature = "confidential")]
 pub use self::{
     error::Unreadable, keyring::Keyring, opening::OpenedAnswer, readers::Change, sealing::Sealer,

@@ -44,14 +44,14 @@ pub(crate) mod opened_change;
 mod operations;
 mod pages_proof;
 mod path;
+#[cfg(feature = "confidential")]
+mod placement;
 mod read;
 mod reader;
 #[cfg(feature = "confidential")]
 mod record_proof;
 #[cfg(feature = "confidential")]
 mod records;
-#[cfg(feature = "confidential")]
-mod resumable;
 pub(crate) mod retry;
 mod source;
 mod write;
@@ -76,6 +76,8 @@ pub use self::listing::QueryOptions;
 #[cfg(feature = "confidential")]
 pub use self::opened_change::OpenedChange;
 use self::path::BatchFacts;
+#[cfg(feature = "confidential")]
+pub use self::placement::Placement;
 pub use self::read::EntryProof;
 pub use self::reader::StoredForm;
 use self::reader::{Fetching, Reader};
@@ -87,8 +89,6 @@ use self::records::Depth;
 pub use self::records::ErasableParts;
 #[cfg(feature = "confidential")]
 pub(crate) use self::records::{followed, preview, queued};
-#[cfg(feature = "confidential")]
-pub use self::resumable::Placement;
 use self::source::Origin;
 pub use self::source::{SaltedValue, Source};
 pub use self::write::{PendingWrite, Written};

@@ -225,7 +225,7 @@ impl Entries {
         }
     }
 
-    fn pending(&self, action: Result<Action, Error>) -> PendingWrite {
+    pub(super) fn pending(&self, action: Result<Action, Error>) -> PendingWrite {
         PendingWrite {
             // What a write reads must be current and complete.
             entries: Self {

@@ -1,4 +1,4 @@
-//! Proposes, accepts, rejects and follows agreements, which are transactions that execute only when
+//! Accepts, rejects and follows agreements, which are transactions that execute only when
 //! all their parties have accepted them. See `docs/use/agreements.md`.
 
 use consortium_api::{Event, Submitted, Wait};
@@ -103,17 +103,6 @@ impl AgreementEvent {
 }
 
 impl Client {
-    /// Proposes an agreement, and waits until that is durable. If the result's code is 0, its value
-    /// is the agreement's id in hex.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::transact`].
-    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ClientError> {
-        let operation = Operation::Propose(proposal).to_bytes();
-        self.write(operation.map_err(invalid)?).await
-    }
-
     /// Accepts an agreement that [`Client::agreement`] has returned, and waits until that is
     /// durable. The result's value is `waiting for PARTIES`, or begins with `executed`.
     ///

@@ -76,7 +76,7 @@ impl Client {
     }
 
     /// Returns the newest versions of `key` at the height `known` or later.
-    pub(super) async fn stored_history(
+    pub(crate) async fn stored_history(
         &self,
         key: &Bytes,
         known: Height,

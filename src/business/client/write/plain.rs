@@ -1,5 +1,6 @@
 //! Transactions with plain values, which are checked against the ledger's current spaces.
 
+use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_engine_client::unstable::{Safeguard, invalid};
 use consortium_records::{Operation, Transaction};
@@ -18,6 +19,12 @@ impl Client {
     pub async fn transact(&self, transaction: Transaction) -> Result<Submitted, ClientError> {
         let operation = Operation::Transact(transaction).to_bytes();
         self.write(operation.map_err(invalid)?).await
+    }
+
+    /// Fails if `operation` cannot be signed with the plain values that it has.
+    pub(crate) async fn require_plain(&self, operation: &Bytes) -> Result<(), ClientError> {
+        self.checks.begin_plain_write(operation)?;
+        self.checks.check(operation).await
     }
 
     /// Submits `operation` after a check that uses no cached spaces.

@@ -35,17 +35,15 @@ pub(crate) struct Salted {
 }
 
 /// The working state while the erasable values in one operation are replaced with salted digests.
-pub(super) struct Salting<'a> {
-    pub(super) client: &'a Client,
-    pub(super) spaces: &'a [ForgettableSpace],
+pub(crate) struct Salting<'a> {
+    client: &'a Client,
+    spaces: &'a [ForgettableSpace],
     id: Option<&'a str>,
     /// The chain for which salts are derived. A retry may need those of a predecessor ledger.
     chain: Digest,
     values: Vec<Salted>,
     /// Whether the caller has salted a value itself, so that its size is unknown.
     has_unknown_size: bool,
-    /// Whether the result depends on the ledger's state, because a condition expects a value.
-    pub(super) has_read_state: bool,
 }
 
 impl Client {
@@ -108,23 +106,11 @@ impl Client {
         }
     }
 
-    /// Like [`Client::salt_on`], for the client's own chain.
-    #[cfg(feature = "confidential")]
-    pub(crate) fn salt(
-        &self,
-        space: &ForgettableSpace,
-        id: Option<&str>,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Salted, ClientError> {
-        self.salt_on(self.shared.rules.chain(), space, id, key, value)
-    }
-
     /// Chooses a salt for `value` and computes the salted digest.
     ///
     /// The salt is normally random. If the write has an idempotency id, a retry must produce the
     /// same digest as the first attempt, so the salt is derived from the client's secret key.
-    pub(super) fn salt_on(
+    pub(crate) fn salt_on(
         &self,
         chain: &Digest,
         space: &ForgettableSpace,
@@ -157,7 +143,7 @@ impl Client {
 }
 
 impl<'a> Salting<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: &'a Client,
         spaces: &'a [ForgettableSpace],
         id: Option<&'a str>,
@@ -169,12 +155,11 @@ impl<'a> Salting<'a> {
             chain: *client.shared.rules.chain(),
             values: Vec::new(),
             has_unknown_size: false,
-            has_read_state: false,
         }
     }
 
     /// Salts `operation`, uploads its values, and then submits it.
-    pub(super) async fn submit(
+    async fn submit(
         mut self,
         named: Option<(&Keystore, &str)>,
         operation: &[u8],
@@ -186,7 +171,7 @@ impl<'a> Salting<'a> {
 
     /// Returns the forms in which `operation` would have been signed on `chain`. An attempt
     /// from before format 4 has no size class.
-    pub(super) async fn forms_on(
+    pub(crate) async fn forms_on(
         &self,
         chain: Digest,
         operation: &[u8],
@@ -310,7 +295,6 @@ impl<'a> Salting<'a> {
             return Ok(Bytes::copy_from_slice(value));
         };
 
-        self.has_read_state = true;
         let known = client.shared.known_height();
         let versions = client.stored_history(&key, known).await?.versions;
         // A retry with the same id must produce the same operation. If the first attempt has
@@ -352,13 +336,13 @@ pub(crate) fn needs_salt(spaces: &[ForgettableSpace], operation: &[u8]) -> bool 
 }
 
 /// Returns the key with which the value of a false condition on `key` is salted.
-pub(super) fn unmatched_key(key: &[u8]) -> Vec<u8> {
+pub(crate) fn unmatched_key(key: &[u8]) -> Vec<u8> {
     [b"expected\0", key].concat()
 }
 
 /// Returns the space (a registered key prefix) that contains `key`. `spaces` must be sorted by
 /// prefix and must not overlap.
-pub(super) fn space_of<'a>(
+pub(crate) fn space_of<'a>(
     spaces: &'a [ForgettableSpace],
     key: &[u8],
 ) -> Option<&'a ForgettableSpace> {

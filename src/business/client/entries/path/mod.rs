@@ -29,7 +29,7 @@ use self::batch::Queue;
 pub(super) use self::facts::BatchFacts;
 use self::turns::{Turn, Turns};
 use super::reader::Fetching;
-use super::retry::{Loss, Next, ROUNDS_MAX, Round};
+use super::retry::{Loss, Next, ROUNDS_MAX, Round, is_proposal};
 use super::writer::changed_keys;
 use super::{Entries, Error};
 use crate::Keystore;
@@ -45,6 +45,7 @@ pub(super) struct Path {
 }
 
 /// A write as its caller has asked for it.
+#[derive(Clone)]
 pub(super) struct Request {
     pub(super) entries: Entries,
     /// The operation, with plain keys and values and with whole records.
@@ -125,6 +126,11 @@ impl Request {
         } = &*request;
         let mut round = Round::FIRST;
         let Some(named) = request.named() else {
+            if is_proposal(operation)
+                && let Some(executed) = entries.propose_once(&request).await?
+            {
+                return Ok(executed);
+            }
             return rounds(&request, &mut round).await;
         };
 

@@ -11,7 +11,7 @@ use super::facts::BatchFacts;
 use super::{Attempt, Executed, Outcome, Request};
 use crate::confidential::{is_private, split};
 use crate::entries::fields::{unmet_condition, unmet_index, update_in};
-use crate::entries::retry::Loss;
+use crate::entries::retry::{Loss, is_proposal};
 use crate::entries::writer::{Ids, changed_keys};
 use crate::entries::{Checked, Entries, Error, StoredForm};
 use crate::{Client, ClientError};
@@ -76,7 +76,10 @@ fn needs_reads_first(request: &Request) -> bool {
     // The members must not even be asked about a confidential key, which may be a hidden name.
     let update = update_in(&request.operation);
     let has_private_set = update.is_some_and(|update| update.records().any(|key| is_private(key)));
-    has_private_set || request.entries.rewrites_erased || key_to_forget(request).is_some()
+    has_private_set
+        || request.entries.rewrites_erased
+        || is_proposal(&request.operation)
+        || key_to_forget(request).is_some()
 }
 
 /// Returns the key that a plain request forgets, which the ledger may store under another.
@@ -122,7 +125,8 @@ pub(super) async fn build(
             }
             let merged = Box::pin(entries.merge_secret_sets(request.operation.clone())).await?;
             secret_sets_from = merged.secret_sets_from;
-            Box::pin(entries.check(merged.operation)).await?
+            let operation = entries.with_versions(merged.operation).await?;
+            Box::pin(entries.check(operation)).await?
         }
     };
 

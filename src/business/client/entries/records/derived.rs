@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_crypto::PublicKey;
-use consortium_engine_client::unstable::id_in_use;
+use consortium_engine_client::unstable::in_doubt;
 use consortium_records::unstable::{Measure, Total, is_total_key};
 use consortium_records::{Condition, Transaction};
 use consortium_rulebook::{Derivation, Field, Incomplete, Mismatch, PrivateWrite, Space};
@@ -262,7 +262,7 @@ impl Opening {
                         && !is_requested(key)
             });
             let Some((key, Some(value))) = found else {
-                return Err(id_in_use().into());
+                return Err(in_doubt().into());
             };
 
             let before = Object::parse(value).unwrap_or_default();

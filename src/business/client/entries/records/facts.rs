@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_engine_client::unstable::id_in_use;
+use consortium_engine_client::unstable::in_doubt;
 use consortium_records::{Condition, Who};
 use consortium_rulebook::Group;
 use futures_util::future::try_join;
@@ -96,7 +96,7 @@ impl Opening {
                     Some((_, Condition::Version(number))) => {
                         self.current(&key, Some(*number)).await?
                     }
-                    Some(_) | None => return Err(id_in_use().into()),
+                    Some(_) | None => return Err(in_doubt().into()),
                 }
             }
             None if !space.has_private_fields()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use consortium_engine_client::unstable::id_in_use;
+use consortium_engine_client::unstable::in_doubt;
 use consortium_machine::business_mutants::Bug;
 use consortium_records::{FieldSet, Transaction};
 use consortium_rulebook::{Mismatch, Rulebook, Space};
@@ -222,7 +222,7 @@ impl Opening {
             (Some(_), _) => {
                 let found = self.stored_versions(key, number, 1).await?.pop();
                 let found = found.filter(|entry| entry.version == number);
-                found.ok_or_else(id_in_use)?
+                found.ok_or_else(in_doubt)?
             }
         };
 

@@ -19,6 +19,7 @@ use super::request::is_marked;
 use super::split::is_declared_in;
 use crate::confidential::{ConfidentialError, Keyring, PreparedWrite, is_private_write, split};
 use crate::entries::acceptance::Acceptance;
+use crate::entries::retry::is_proposal;
 use crate::entries::{Entries, Error};
 
 /// Why a queued write cannot be signed.
@@ -81,7 +82,9 @@ impl QueuedWrite<'_> {
 
         let conditions = transaction_of(&self.operation).conditions;
         Ok(Dependencies {
-            reads_records: !marked.is_empty() || self.rewrites_erased_before_us.is_some(),
+            reads_records: !marked.is_empty()
+                || is_proposal(&self.operation)
+                || self.rewrites_erased_before_us.is_some(),
             derives_fields,
             compares_values: conditions.iter().any(|(key, condition)| {
                 matches!(condition, Condition::Value(_)) && !is_marked(&marked, key)
@@ -103,6 +106,7 @@ impl QueuedWrite<'_> {
     async fn encode(&self) -> Result<PreparedWrite, QueuedError> {
         let Self { entries, seed, .. } = self;
         let mut plain = self.with_known_erasures().boxed().await?;
+        plain = entries.with_versions(plain).await?;
         if !is_private_write(&self.operation) {
             plain = Box::pin(entries.split_for_outbox(plain, seed)).await?;
         }

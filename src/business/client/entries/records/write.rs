@@ -5,15 +5,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_api::DryRun;
-use consortium_crypto::{Digest, PublicKey, sha256};
-use consortium_engine_client::unstable::random_bytes;
+use consortium_crypto::{Digest, sha256};
+use consortium_engine_client::unstable::{Attempt, random_bytes};
 use consortium_records::Code;
 use futures_util::FutureExt;
 use futures_util::future::try_join;
 
+use super::object::Object;
 use super::open::Opening;
 use super::plan::{Plan, plan};
 use super::request::{Request, Terms, undeclared};
+use super::rulebooks::FUTURE;
 use super::rules::Pending;
 use crate::confidential::{join, split};
 use crate::entries::fields::unmet_index;
@@ -23,13 +25,6 @@ use crate::entries::{Checked, Entries, Error};
 
 /// The bytes of the shortest envelope.
 const PLACEHOLDER_BYTES: usize = 149;
-
-/// An earlier attempt of a write, as it was signed.
-#[derive(Clone, Copy)]
-struct Earlier<'a> {
-    operation: &'a [u8],
-    signer: PublicKey,
-}
 
 /// The plan of one round of a write, as the path needs it.
 pub(in crate::entries) struct Planned {
@@ -147,6 +142,34 @@ impl Entries {
         })
     }
 
+    /// Plans `checked` as the earlier `attempt` was planned, whose parts follow from `id`.
+    pub(in crate::entries) async fn plan_like(
+        &self,
+        checked: &Checked,
+        id: &str,
+        attempt: &Attempt,
+    ) -> Result<Planned, Error> {
+        let marked = &checked.with_private_fields;
+        let plan = self.make_plan(checked.operation(), marked, seed_of(id), Some(attempt));
+        let plan = plan.boxed().await?;
+        Ok(Planned {
+            keys: plan.keys(),
+            guards: plan.guards.clone(),
+            trial: None,
+            operation: plan.encode()?,
+        })
+    }
+
+    /// Returns the fields that the client can read in the record that `key` has been signed with.
+    pub(in crate::entries) async fn signed_fields(
+        &self,
+        key: &Bytes,
+        value: &Bytes,
+    ) -> Result<Object, Error> {
+        let record = self.new_opening().record(key, value, FUTURE).await?;
+        Ok(record.unwrap_or_default().fields)
+    }
+
     /// Returns an opening for the plan of a write.
     pub(super) fn new_opening(&self) -> Opening {
         Opening::new(&Self {
@@ -168,7 +191,7 @@ impl Entries {
         operation: &[u8],
         marked: &BTreeSet<Bytes>,
         seed: Digest,
-        earlier: Option<Earlier<'_>>,
+        earlier: Option<&Attempt>,
     ) -> Result<Plan, Error> {
         let (book, writer) = try_join(self.rulebook(), self.writer()?.own_name()).await?;
         let book = book.ok_or_else(|| undeclared(&Bytes::new()))?;
@@ -181,7 +204,7 @@ impl Entries {
             operation,
             terms,
             seed,
-            earlier.map(|earlier| earlier.operation),
+            earlier.map(|earlier| &earlier.operation[..]),
         )?;
 
         let opening = self.new_opening();
@@ -199,9 +222,9 @@ impl Entries {
 
         let mut pending = Pending::new(&book);
         facts.completed = match (&request.earlier, earlier) {
-            (Some(terms), Some(Earlier { signer, .. })) => {
+            (Some(terms), Some(Attempt { signer, .. })) => {
                 opening
-                    .repeat_derived(&request, &facts, terms, &signer, &pending)
+                    .repeat_derived(&request, &facts, terms, signer, &pending)
                     .boxed()
                     .await?
             }

@@ -28,12 +28,13 @@ use consortium_crypto::PublicKey;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
-use super::link::Link;
-use super::probe::{Execution, ProvedAttempt, Recalled, id_in_use};
-use super::safeguard::may_have_confidential_spaces;
+use super::decision::in_doubt;
+use super::probe::{Execution, ProvedAttempt, Recalled};
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::timed_out;
+use crate::write::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
+use crate::write::link::Link;
+use crate::write::safeguard::may_have_confidential_spaces;
 use crate::{AskError, ClientError, Shared};
 
 /// How long the list of a named key is cached. It can grow only if the key loses its name to
@@ -103,8 +104,8 @@ enum Lookup {
 
 impl Shared {
     /// Returns the transaction that a former key of this client's name has executed with `id`.
-    /// Fails with the code `id_in_use` if there seems to be one, but that cannot be proved.
-    pub async fn attempt_of_former_key(
+    /// Fails with [`in_doubt`] if there seems to be one, but that cannot be proved.
+    pub(super) async fn attempt_of_former_key(
         self: &Arc<Self>,
         id: &str,
         start: Instant,
@@ -113,7 +114,7 @@ impl Shared {
             // This rare step has a large future.
             match Box::pin(self.last_attempt(&former, id, start)).await? {
                 Some(attempt) if support == Support::Confirmed => return Ok(Some(attempt)),
-                Some(_) => return Err(id_in_use()),
+                Some(_) => return Err(in_doubt()),
                 None => {}
             }
         }
@@ -141,7 +142,7 @@ impl Shared {
 
     /// Asks whether a former key has executed `operation` with `id`. Returns the answer that
     /// decides the write, and the key that it is about.
-    pub async fn recall_of_former_key(
+    pub(super) async fn recall_of_former_key(
         self: &Arc<Self>,
         id: &str,
         operation: &Bytes,
@@ -214,7 +215,7 @@ impl Shared {
         match poll.answers.pop() {
             Some(Lookup::Proved(attempt)) => Ok(Some(*attempt)),
             _ if support == Support::Refuted => Ok(None),
-            _ => Err(id_in_use()),
+            _ => Err(in_doubt()),
         }
     }
 

@@ -8,11 +8,10 @@
 //! Invariants:
 //! - A probe expires before the first block. Enforced by `probe`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Outcome, Problem, ProblemCode, Submitted, Wait};
+use consortium_api::{Outcome, ProblemCode, Submitted, Wait};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
@@ -21,15 +20,15 @@ use tokio::time::Instant;
 
 use crate::error::malformed;
 use crate::read::prover::Prover;
-use crate::{AskError, Client, ClientError, Shared, Shown, sequence_of};
+use crate::{AskError, ClientError, Shared, Shown, sequence_of};
 
 /// A transaction with an id, according to a verified proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProvedAttempt {
+pub(super) struct ProvedAttempt {
     /// The operation as it was signed.
-    pub operation: Bytes,
+    pub(super) operation: Bytes,
     /// Its result.
-    pub submitted: Submitted,
+    pub(super) submitted: Submitted,
 }
 
 /// The conclusion about a write's execution that follows from its outcome.
@@ -72,44 +71,7 @@ pub enum Recalled {
     Unknown,
 }
 
-/// Returns the error for a write that may be the one that has executed with its id.
-pub fn id_in_use() -> ClientError {
-    let message = "a write with this id has already executed, and the client cannot tell whether \
-                   it was this one, so nothing more was written";
-    let help = "Do not repeat the write with a new id, or it may take effect twice. Check the \
-                history of its keys, and write only what is missing.";
-    let problem = Problem::new(409, ProblemCode::IdInUse, message, help);
-    ClientError::Refused { problem }
-}
-
-impl Client {
-    /// Returns whether the ledger remembers a write with `id`, even if its block is gone. Unstable.
-    pub async fn is_id_used(&self, id: &str) -> Result<bool, ClientError> {
-        let read = consortium_application::kv::Operation::Get { key: b"probe" };
-        let harmless = read.to_bytes().map_err(crate::error::invalid)?;
-        let recalled = self.shared.recall(id, harmless.into()).await?;
-        Ok(!matches!(recalled, Recalled::Unknown))
-    }
-}
-
 impl Shared {
-    /// Asks the members whether this key or a former one has executed `operation` with `id`,
-    /// without letting it execute.
-    pub async fn recall(
-        self: &Arc<Self>,
-        id: &str,
-        operation: Bytes,
-    ) -> Result<Recalled, ClientError> {
-        let own = self.secret.public();
-        let recalled = self.probe(&own, id, operation.clone()).await?;
-        if !matches!(recalled, Recalled::Unknown) {
-            return Ok(recalled);
-        }
-
-        let former = self.recall_of_former_key(id, &operation).await?;
-        Ok(former.map_or(Recalled::Unknown, |(_, recalled)| recalled))
-    }
-
     /// Asks about the transaction that `signer`, which is this key or a former one, has executed
     /// with `id`.
     #[crate::compiled_once]
@@ -146,7 +108,7 @@ impl Shared {
 
 impl Prover {
     /// Asks `member` to prove the transaction that `signer` has executed with `id`.
-    pub async fn attempt(
+    pub(super) async fn attempt(
         &self,
         member: usize,
         signer: PublicKey,

@@ -1,4 +1,4 @@
-//! What a bulk write needs to resume without saved state, by comparing its values with the ledger.
+//! What a bulk write needs in order to compare its values with the ledger as that stores them.
 
 use bytes::Bytes;
 use consortium_records::Version;
@@ -17,9 +17,6 @@ pub struct Placement {
     pub stored_key: Bytes,
     /// An upper bound on the bytes that encryption adds to the operation.
     pub overhead_bytes: usize,
-    /// Whether the value is lost if its writer stops between the write and the upload, because
-    /// [`Entries::open_resuming`] cannot compute it again.
-    pub can_lose_value: bool,
 }
 
 impl Entries {
@@ -30,7 +27,6 @@ impl Entries {
             return Ok(Placement {
                 stored_key: Bytes::copy_from_slice(key),
                 overhead_bytes: 0,
-                can_lose_value: false,
             });
         }
 
@@ -40,24 +36,23 @@ impl Entries {
                 return Err(ConfidentialError::no_space(key));
             };
             let stored_key = keyring.stored_key(key).await?;
-            let keys = keyring.epoch_keys(&space.prefix, space.epoch).await?;
+
+            // A client that cannot write the value must learn that before it sends anything.
+            keyring.epoch_keys(&space.prefix, space.epoch).await?;
 
             Ok(Placement {
                 stored_key,
                 overhead_bytes: ENVELOPE_BYTES + key.len(),
-                can_lose_value: keys.is_erasable(),
             })
         });
         placed.await.map_err(Error::of_confidential)
     }
 
     /// Returns the content of a `version` of `stored_key` that the caller has read itself.
-    pub async fn open_resuming(
+    pub async fn open_version(
         &self,
         stored_key: &Bytes,
         version: &Version,
-        _expected: &[u8],
-        _is_dry_run: bool,
     ) -> Result<Content, Error> {
         if version.is_forgotten {
             return Ok(Content::Forgotten);

@@ -1,0 +1,322 @@
+//! Derives what makes a proposal unique from its intent.
+//!
+//! An agreement can execute weeks after it was proposed, and must not overwrite what has changed
+//! since. Its terms therefore require the present version of each key that they change, unless the
+//! proposer has stated a condition on that key.
+//!
+//! A proposal without an id gets one from those terms, so that repeating it returns the agreement
+//! that is still open. The versions are part of the id, so the same change to a newer record is a
+//! new proposal. If the earlier agreement has ended, the next id of a short series is tried.
+//!
+//! Invariants:
+//! - No id depends on a secret value, because it could confirm a guess after an erasure. Enforced
+//!   by `intent_of`.
+
+use bytes::Bytes;
+use consortium_api::{ProblemCode, Submitted, Wait};
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_engine_client::unstable::invalid;
+use consortium_records::{
+    AgreementState, Condition, Operation, Proposal, Query, Transaction, is_for_fields,
+};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::unsaved::without_saving;
+use crate::confidential::{Form, is_private, join, split};
+use crate::entries::listing::FETCHES_MAX;
+use crate::entries::path::{Executed, Request};
+use crate::entries::write::Action;
+use crate::entries::{Content, Entries, Error, PendingWrite};
+use crate::{Client, ClientError, Keystore};
+
+/// The most conditions and changes of an agreement.
+const TERMS_MAX: usize = 256;
+/// How many ids are derived from one intent. After that, the proposal is made without an id, which
+/// is safe because only one agreement can find the versions that it requires.
+const SERIES_MAX: u32 = 8;
+
+/// A proposal, taken apart.
+struct Terms {
+    form: Form,
+    transaction: Transaction,
+}
+
+impl Terms {
+    fn of(operation: &[u8]) -> Option<Self> {
+        let (form, transaction) = split(operation)?;
+        matches!(form, Form::Propose(_)).then_some(Self { form, transaction })
+    }
+
+    /// Returns the keys that the terms would change whatever those hold by then.
+    fn unconditional_keys(&self) -> Vec<Bytes> {
+        let changed = self.transaction.changes.iter().map(|(key, _)| key);
+
+        // The expected values are a JSON object, which has a colon unless it is empty.
+        let sets = self.form.sets().iter();
+        let sets = sets.filter(|set| !set.expected.contains(':'));
+        let keys = changed.chain(sets.flat_map(|set| &set.keys));
+
+        // A part is written only with its record, and its key is new.
+        let conditions = &self.transaction.conditions;
+        let has_condition = |key: &Bytes| conditions.iter().any(|(other, _)| other == key);
+        let keys = keys.filter(|key| !has_condition(key) && !is_for_fields(key));
+        keys.cloned().collect()
+    }
+
+    /// Returns where conditions are added, because a title must remain the last one.
+    fn end_of_conditions(&self) -> usize {
+        self.transaction.conditions.len() - usize::from(self.transaction.title().is_some())
+    }
+
+    fn encode_with(mut self, conditions: Vec<(Bytes, Condition)>) -> Result<Bytes, Error> {
+        let end = self.end_of_conditions();
+        self.transaction.conditions.splice(end..end, conditions);
+        join::<Error>(self.form, self.transaction).map_err(Error::of_confidential)
+    }
+}
+
+impl Client {
+    /// Like [`Entries::propose`], but a rejection is not an error. If the result's code is 0, its
+    /// value is the agreement's id in hex.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::transact`].
+    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ClientError> {
+        let operation = Operation::Propose(proposal).to_bytes();
+        let operation = Bytes::from(operation.map_err(invalid)?);
+        self.require_plain(&operation).await?;
+
+        match self.entries().submit(operation, None, Wait::Durable).await {
+            Ok((submitted, _)) => Ok(submitted),
+            Err(Error::Client(error)) => Err(error),
+            Err(Error::Read(error)) => Err(self.failed(error)),
+            Err(error) => Err(invalid(error)),
+        }
+    }
+}
+
+impl Entries {
+    /// Proposes an agreement, whose id is the result in [`Written::submitted`].
+    ///
+    /// The agreement requires the present version of each key that it changes without a condition.
+    /// Unless you give the proposal an id, repeating it returns the agreement that is still open.
+    ///
+    /// [`Written::submitted`]: crate::entries::Written::submitted
+    pub fn propose(&self, proposal: Proposal) -> PendingWrite {
+        let operation = Operation::Propose(proposal).to_bytes();
+        let action = operation.map(|operation| Action::Encoded(operation.into()));
+        self.pending(action.map_err(Error::invalid))
+    }
+
+    /// Makes a proposal require the present versions of the keys that it changes without a
+    /// condition. Any other `operation` is returned as it is.
+    #[crate::compiled_once]
+    pub(in crate::entries) async fn with_versions(&self, operation: Bytes) -> Result<Bytes, Error> {
+        let Some(terms) = Terms::of(&operation) else {
+            return Ok(operation);
+        };
+        let keys = terms.unconditional_keys();
+        if keys.is_empty() {
+            return Ok(operation);
+        }
+
+        let stated = terms.transaction.conditions.len() + terms.transaction.changes.len();
+        if stated + keys.len() > TERMS_MAX {
+            return Err(Error::invalid(format!(
+                "an agreement needs a condition for each record that it changes, and can have only \
+                 {TERMS_MAX} conditions and changes, so nothing was proposed; split it, or set \
+                 fields and state the values that they must have before"
+            )));
+        }
+
+        let reads = Vec::from_iter(keys.into_iter().map(|key| self.as_seen(key)));
+        let reads = stream::iter(reads).buffered(FETCHES_MAX);
+        let conditions: Vec<Option<(Bytes, Condition)>> = reads.try_collect().await?;
+        terms.encode_with(conditions.into_iter().flatten().collect())
+    }
+
+    /// Returns the condition that `key` is as it is now, or `None` if it is no record.
+    #[crate::compiled_once]
+    async fn as_seen(&self, key: Bytes) -> Result<Option<(Bytes, Condition)>, Error> {
+        let entry = self.withholding().read(&key).await?;
+
+        // The rulebook gives such a record its key, and its plan requires that key to be new.
+        #[cfg(feature = "confidential")]
+        if entry.content == Content::Absent
+            && key.ends_with(b"/")
+            && let Some(book) = self.rulebook().await?
+            && book.space_of(&key).is_some_and(|space| space.prefix == key)
+        {
+            return Ok(None);
+        }
+
+        if let Some(version) = entry.version {
+            return Ok(Some((key, Condition::Version(version))));
+        }
+
+        // A token for a prefix does not learn the version. Any other content means that the key is
+        // closed or not the client's to write, which a later step reports.
+        if entry.content == Content::Absent {
+            return Ok(Some((key, Condition::Absent)));
+        }
+        let Content::Value(value) = entry.content else {
+            return Ok(None);
+        };
+        Ok(Some((key, Condition::Value(value))))
+    }
+
+    /// Submits the proposal in `request` with an id that follows from it. Returns `None` if no such
+    /// id is free, so that it must be submitted without one.
+    #[crate::compiled_once]
+    pub(in crate::entries) async fn propose_once(
+        &self,
+        request: &Request,
+    ) -> Result<Option<Executed>, Error> {
+        let entries = self.with_new_facts()?;
+        let merged = entries.merge_secret_sets(request.operation.clone()).await?;
+        let operation = entries.with_versions(merged.operation).await?;
+        let Some(intent) = entries.intent_of(&operation).await? else {
+            return Ok(None);
+        };
+
+        // The ledger recognises the repetition, so the client needs no home directory.
+        let writer = self.writer()?;
+        let keystore = without_saving(writer.keystore().unwrap_or_else(|_| Keystore::at("")));
+        writer.client.shared.refresh_height().await?;
+        let began_at = writer.client.shared.known_height();
+
+        for number in 1..=SERIES_MAX {
+            let named = Request {
+                operation: operation.clone(),
+                id: Some((keystore.clone(), format!("proposal {number} of {intent}"))),
+                wait: Wait::Durable,
+                ..request.clone()
+            };
+            match named.execute().await {
+                Ok(executed) => {
+                    let submitted = &executed.submitted;
+                    if submitted.height > began_at || self.is_open(submitted).await? {
+                        return Ok(Some(executed));
+                    }
+                }
+                Err(error) if is_used_up(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a digest that repetitions of the proposal `operation` share, or `None` if nothing but
+    /// its secret values could tell it from other proposals.
+    async fn intent_of(&self, operation: &Bytes) -> Result<Option<Digest>, Error> {
+        let Some(terms) = Terms::of(operation) else {
+            return Ok(None);
+        };
+
+        // The secret key keeps others from confirming a guess of a hidden name.
+        let mut hasher = Hasher::new(Domain::Operation);
+        hasher.update(b"proposal\0");
+        hasher.update(self.writer()?.client.shared.secret.seed());
+
+        let checked = self.check(operation.clone()).await?;
+        if !checked.has_private_fields() && checked.confidential_keys().is_empty() {
+            hasher.update(operation);
+            return Ok(Some(hasher.finish()));
+        }
+
+        // Other values for the same versions get a conflict, and then the next id of the series.
+        let mut has_versions = false;
+        for (key, condition) in &terms.transaction.conditions {
+            if let Condition::Version(number) = condition {
+                hasher.update(&(key.len() as u64).to_le_bytes()).update(key);
+                hasher.update(&number.to_le_bytes());
+                has_versions = true;
+            }
+        }
+        Ok(has_versions.then(|| hasher.finish()))
+    }
+
+    /// Returns whether an earlier proposal has opened an agreement that can still be accepted.
+    async fn is_open(&self, proposed: &Submitted) -> Result<bool, Error> {
+        let result = proposed.result.as_ref().filter(|result| result.code == 0);
+        let text = result.and_then(|result| result.encoding.read(&result.value));
+        let Some(id) = text.and_then(|text| str::from_utf8(&text).ok()?.parse().ok()) else {
+            return Ok(false);
+        };
+
+        let page = self.writer()?.client.query(Query::Agreement(id)).await?;
+        let agreement = page.answer.agreements.first();
+        Ok(agreement.is_some_and(|found| found.state_at(page.time_us) == AgreementState::Open))
+    }
+}
+
+pub(in crate::entries) fn is_proposal(operation: &[u8]) -> bool {
+    Operation::has_agreement_tag(operation) && Terms::of(operation).is_some()
+}
+
+/// Returns `operation` with the versions that the `first` attempt has required, if it is a proposal.
+pub(super) fn with_versions_of(operation: Bytes, first: &[u8]) -> Result<Bytes, Error> {
+    let (Some(terms), Some(first)) = (Terms::of(&operation), Terms::of(first)) else {
+        return Ok(operation);
+    };
+
+    let added = first.transaction.conditions.iter();
+    let mut added = added.skip(terms.end_of_conditions()).peekable();
+    let mut conditions = Vec::new();
+    for key in terms.unconditional_keys() {
+        // A confidential key may have been signed as a hidden name.
+        let is_on_key = |signed: &Bytes| *signed == key || is_private(signed) && is_private(&key);
+        if let Some((_, condition)) = added.next_if(|(signed, _)| is_on_key(signed)) {
+            conditions.push((key, condition.clone()));
+        }
+    }
+    terms.encode_with(conditions)
+}
+
+/// Returns whether `error` says that an id cannot lead to an open agreement with these terms.
+fn is_used_up(error: &Error) -> bool {
+    let is_pruned = |error: &ClientError| {
+        error.has_code(ProblemCode::AlreadyExecuted) || error.has_code(ProblemCode::AlreadyRejected)
+    };
+    error.is_conflict() || error.is_in_doubt() || error.client_error().is_some_and(is_pruned)
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_records::{FieldSet, Update};
+
+    use super::*;
+
+    fn proposal(transaction: Transaction) -> Bytes {
+        let unconditional = FieldSet::new(["packs/1"], r#"{"holder":"bob"}"#);
+        let conditional = FieldSet::new(["packs/2"], r#"{"holder":"bob"}"#);
+        let sets = vec![unconditional, conditional.only_if(r#"{"holder":"alice"}"#)];
+        let parties = ["bob".parse().unwrap()].into();
+        let proposal = Proposal::of_update(parties, 60, Update::new(transaction, sets));
+        let operation = Operation::Propose(proposal.with_title("Pallet 17").unwrap());
+        operation.to_bytes().unwrap().into()
+    }
+
+    #[test]
+    fn a_retry_takes_the_versions_of_its_first_attempt_for_the_keys_without_a_condition() {
+        let stated = Transaction::default()
+            .only_if("orders/1", Condition::Absent)
+            .put("orders/1", "new")
+            .delete("orders/2");
+        let request = proposal(stated.clone());
+        let keys = Terms::of(&request).unwrap().unconditional_keys();
+        assert_eq!(keys, ["orders/2", "packs/1"]);
+
+        let first = proposal(
+            stated
+                .only_if("orders/2", Condition::Version(3))
+                .only_if("packs/1", Condition::Version(7)),
+        );
+        assert_eq!(with_versions_of(request.clone(), &first).unwrap(), first);
+
+        // An earlier release has added no versions.
+        let unchanged = with_versions_of(request.clone(), &request).unwrap();
+        assert_eq!(unchanged, request);
+    }
+}
