@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consortium::api::EventFilter;
-use consortium::application::records::{Agreement, Proposal, Transaction};
+use consortium::application::records::{Agreement, Condition, Proposal, Transaction};
 use consortium::blocks::Genesis;
 use consortium::client::confidential::Keyring;
 use consortium::client::{
@@ -53,6 +53,7 @@ fn an_agreement_executes_when_all_parties_accept_and_can_be_proved_and_followed(
     let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
     three_parties(&place);
     rejections(&place);
+    repetitions(&place);
     confidential(&place);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(rust_client(&place));
@@ -192,6 +193,34 @@ fn rejections(place: &Place) {
     }
 }
 
+fn repetitions(place: &Place) {
+    done(place, "space create stock/ --writers alice --as alice");
+    done(place, "submit --as alice put stock/1 {}");
+
+    for terms in ["put stock/1 {}", "set stock/1 holder=bob"] {
+        let line = format!("--as alice --with bob {terms}");
+        let first = propose(place, &line);
+        assert_eq!(propose(place, &line), first, "{terms} is still open");
+
+        // After a withdrawal, the same terms are a new proposal, which can be repeated too.
+        done(place, &format!("agreement reject {first} --as alice"));
+        let second = propose(place, &line);
+        assert_ne!(second, first, "{terms} was withdrawn");
+        assert_eq!(propose(place, &line), second, "{terms} is open again");
+
+        // An agreement does not overwrite what its proposer has not seen.
+        done(place, r#"submit --as alice put stock/1 {"holder":"carol"}"#);
+        let accept = |id: &str| format!("agreement accept {id} --as bob");
+        assert_fails(place, &accept(&second), 1, "unmet: still open");
+        let third = propose(place, &format!("{line} --id {second}"));
+        done(place, &accept(&third));
+
+        // A retry finds its agreement, although that has changed the version.
+        assert_eq!(propose(place, &format!("{line} --id {second}")), third);
+        assert_ne!(propose(place, &line), second, "{terms} has a newer record");
+    }
+}
+
 fn confidential(place: &Place) {
     let space = "_private/alice/deals/";
     let options = "--readers alice,bob --writers alice --hide-keys --as alice";
@@ -200,6 +229,15 @@ fn confidential(place: &Place) {
         place,
         &format!("--as alice --with bob put {space}17 price-120"),
     );
+    let with_price = |price| {
+        propose(
+            place,
+            &format!("--as alice --with bob put {space}17 {price}"),
+        )
+    };
+    assert_eq!(with_price("price-120"), id);
+    assert_ne!(with_price("price-130"), id);
+
     let public = done(place, &format!("agreement show {id} -o json"));
     let is_leaked = public.contains("price-120") || public.contains(&hex::encode("price-120"));
     assert!(!is_leaked, "{public}");
@@ -250,8 +288,15 @@ async fn rust_client(place: &Place) {
         )
     });
     let order = Transaction::default().put("rust/1", "a").delete("rust/0");
-    let proposal = Proposal::new(["bob".parse().expect("a name")].into(), 3600, order.clone());
-    alice.propose(proposal.clone()).await.expect("it executes");
+    let with_bob = |terms| Proposal::new(["bob".parse().expect("a name")].into(), 3600, terms);
+    let proposed = alice.propose(with_bob(order.clone())).await;
+    proposed.expect("it executes");
+
+    // The client has added the versions that it saw.
+    let order = order
+        .only_if("rust/1", Condition::Version(0))
+        .only_if("rust/0", Condition::Version(0));
+    let proposal = with_bob(order.clone());
 
     let members = Members::new(apis, Duration::from_secs(60));
     let filter = EventFilter::new("rust/", None).for_party("bob".parse().expect("a name"));
@@ -297,6 +342,7 @@ async fn rust_keyrings(clients: [Client; 3]) {
     );
     let (sealed, proposer) = (&with_bob.transaction, &with_bob.proposer.client);
     let opened = bob.open_transaction(sealed, proposer).await;
+    let deal = deal.only_if(key, Condition::Version(0));
     assert_eq!(opened.expect("Bob is a reader"), deal);
 
     let blind = bob

@@ -115,8 +115,8 @@ fn a_retry_is_not_denied_after_its_prefix_or_its_rulebook_has_changed() {
 
     let propose =
         r#"agreement propose --as alice --with alice/clerk --id deal put notes/1 {"text":"a"}"#;
-    ledger.json(propose);
+    let first = ledger.json(propose);
     adopt("memo");
-    ledger.says(propose, 1, "id_in_use");
+    assert_eq!(ledger.json(propose)["id"], first["id"]);
     ledger.says(&propose.replace("deal", "unused"), 1, "undeclared");
 }

@@ -303,7 +303,7 @@ fn a_killed_import_is_finished_without_writing_a_row_twice() {
 }
 
 #[test]
-fn an_interrupted_import_finishes_the_uploads_that_no_later_run_could() {
+fn a_killed_import_leaves_no_row_without_its_value() {
     const PREFIX: &str = "_private/alice/once/";
     let ledger = Ledger::of("alice");
     let count = consortium_testing::tiered(60, 200);
@@ -312,25 +312,18 @@ fn an_interrupted_import_finishes_the_uploads_that_no_later_run_could() {
     let terms = "--writers alice --readers alice --forgettable --once";
     ledger.done(&format!("space create {PREFIX} {terms}"));
     let options = format!("rows.csv --prefix {PREFIX}");
-    let start = |count_before: usize| {
-        let line = format!("import {options}");
-        let mut command = ledger.place.program(&Ledger::words(&line));
-        let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let running = Running(child.expect("the program starts"));
-        let has_written = || (ledger.versions(PREFIX).len() > count_before).then_some(());
-        ledger.place.until("a written row", has_written);
-        running
-    };
-    start(0).end("TERM");
-    let written = ledger.versions(PREFIX).len();
-    let export = ledger.done(&format!("list {PREFIX} -o csv --fields"));
-    assert_eq!(export.matches("\"name ").count(), written);
 
-    // A kill can lose some values, which must not block the other rows.
-    if written < count {
-        start(written).kill();
-    }
-    let [_, replaced, ..] = ledger.import(&format!("{options} --existing keep"));
+    let line = format!("import {options}");
+    let mut command = ledger.place.program(&Ledger::words(&line));
+    let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let running = Running(child.expect("the program starts"));
+    let has_written = || (!ledger.versions(PREFIX).is_empty()).then_some(());
+    ledger.place.until("a written row", has_written);
+    running.kill();
+
+    let [_, replaced, ..] = ledger.import(&options);
+    let export = ledger.done(&format!("list {PREFIX} -o csv --fields"));
+    assert_eq!(export.matches("\"name ").count(), count);
     assert_eq!(replaced, 0);
     assert_eq!(ledger.versions(PREFIX), vec![json!(1); count]);
 }
@@ -352,6 +345,7 @@ fn rows_are_proposed_together_or_not_at_all() {
     write(3);
     ledger.fails(&format!("{import} people/"), 1, "invalid: forgettable");
     let id = ledger.done(&format!("{import} c/"));
+    assert_eq!(ledger.done(&format!("{import} c/")), id);
     assert_eq!(ledger.versions("c/"), [] as [Value; 0]);
 
     let accept = format!("agreement accept {} --key partner --dir ledger", id.trim());

@@ -3,7 +3,7 @@
 use clap::Args;
 use consortium_api::Submitted;
 use consortium_business_procedures::documents::attach::{Attachment, Attachments};
-use consortium_cli::shell::failure::{ErrorName, Failure};
+use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::warn;
 use consortium_records::Update;
@@ -52,15 +52,8 @@ impl AttachOptions {
         let mut attachments = planned.map_err(|error| explain(writer, error))?;
 
         if let Some(id) = id {
-            let can_proceed = attachments.set_id(id).await;
-            if !can_proceed.map_err(|error| explain(writer, error))? {
-                return Err(Failure::refused(
-                    ErrorName::Code("id_in_use".into()),
-                    "a write with this --id was signed before, so nothing was uploaded or sent",
-                    "look for the first one with `consortium history KEY` or `consortium agreement \
-                     list MEMBER`. If it has failed, use a new --id",
-                ));
-            }
+            let resumed = attachments.set_id(id).await;
+            resumed.map_err(|error| explain(writer, error))?;
         }
         Ok(Some(attachments))
     }

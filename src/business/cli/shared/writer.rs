@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_api::{Submitted, Wait};
+use consortium_api::Wait;
 use consortium_application::Application;
 use consortium_cli::commands::submit::Answer;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
@@ -13,7 +13,6 @@ use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::packaged;
 use consortium_cli::shell::target::Targets;
 use consortium_client::entries::{Checked, Entries, Error};
-use consortium_client::unstable::require_no_effect;
 use consortium_client::{Client, Keystore};
 use consortium_records::Records;
 
@@ -67,21 +66,13 @@ impl Writer {
     }
 
     /// Fails if `operation` would publish a secret.
-    pub(crate) async fn check(
-        &self,
-        operation: Bytes,
-        id: Option<&str>,
-    ) -> Result<Checked, Failure> {
-        let checked = match id {
-            Some(id) => Box::pin(self.entries.check_retry(operation, id)).await,
-            None => self.entries.check(operation).await,
-        };
-        let checked = checked.map_err(|error| self.failure(error));
-        self.unless_executed(id, checked).await
+    pub(crate) async fn check(&self, operation: Bytes) -> Result<Checked, Failure> {
+        let checked = self.entries.check(operation).await;
+        checked.map_err(|error| self.failure(error))
     }
 
-    /// Returns the result of a step that prepares the write with `id`. If that is a refusal, but an
-    /// earlier attempt may have executed, the error is `id_in_use` instead.
+    /// Returns the result of a step with which the command builds the write with `id`. The library
+    /// decides whether that step's refusal would deny an earlier attempt.
     pub(crate) async fn unless_executed<T>(
         &self,
         id: Option<&str>,
@@ -90,39 +81,28 @@ impl Writer {
         // A field that takes no attachment is a usage error, but a rulebook may have changed it.
         if let (Err(failure), Some(id)) = (&prepared, id)
             && (failure.exit == Exit::Refused || *failure.name == ErrorName::CannotAttach)
-            && *failure.name != ErrorName::Code("id_in_use".into())
         {
-            let checked = Box::pin(require_no_effect(&self.entries, id)).await;
+            let checked = Box::pin(self.entries.require_no_effect(id)).await;
             checked.map_err(|error| self.failure(error))?;
         }
         prepared
     }
 
-    /// Submits an operation, with the idempotency id in `id` if there is one.
+    /// Submits `operation`, with the idempotency id in `id` if there is one. The answer has the keys
+    /// that the rulebook has given to new records.
     pub(crate) async fn submit(
         &self,
-        checked: &Checked,
-        id: Option<(&Keystore, &str)>,
-        wait: Wait,
-    ) -> Result<Submitted, Failure> {
-        let submitted = self.entries.submit(checked, id, wait).await;
-        submitted.map_err(|error| self.failure(error))
-    }
-
-    /// Like [`Writer::submit`], but also returns the keys that the rulebook has given to records.
-    pub(crate) async fn submit_new(
-        &self,
-        checked: &Checked,
+        operation: &Bytes,
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Answer, Failure> {
-        let submitted = self.entries.submit_naming_keys(checked, id, wait).await;
+        let submitted = self.entries.submit(operation.clone(), id, wait).await;
         let (submitted, keys) = submitted.map_err(|error| self.failure(error))?;
 
         let mut answer = Answer::from(submitted);
         let result = answer.submitted.result.as_ref();
-        if checked.needs_plan() && result.is_some_and(|result| result.code == 0) {
-            let given = BTreeSet::from_iter(Records::new().keys(checked.operation()));
+        if result.is_some_and(|result| result.code == 0) {
+            let given = BTreeSet::from_iter(Records::new().keys(operation));
             let new = keys.iter().filter(|key| !given.contains(*key));
             answer.new_keys = new.map(|key| String::from_utf8_lossy(key).into()).collect();
         }

@@ -54,6 +54,8 @@ pub(crate) enum Symptom {
     /// A copy keeps something that a direct read does not have.
     CopyDiffers,
     ExecutedTwice,
+    /// An agreement has executed although its record had changed since the proposal.
+    LostUpdate,
     /// A request was acknowledged, but has had no effect.
     AcknowledgedInVain,
     /// A request has had its effect, but its sender was told that it failed.
@@ -96,7 +98,10 @@ impl Symptom {
             | Self::StrangerWrote => "model",
             Self::Bypassed => "rulebook",
             Self::CopyLacks | Self::CopyDiffers => "copies",
-            Self::ExecutedTwice | Self::AcknowledgedInVain | Self::EffectDenied => "once",
+            Self::ExecutedTwice
+            | Self::LostUpdate
+            | Self::AcknowledgedInVain
+            | Self::EffectDenied => "once",
             Self::SilentStall | Self::Stuck | Self::Broken => "progress",
             Self::PreviewDiffers => "preview",
             Self::Unexpected => "plan",

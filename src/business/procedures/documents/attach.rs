@@ -11,7 +11,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use consortium_application::kv;
-use consortium_client::entries::Entries;
+use consortium_client::ClientError;
+use consortium_client::entries::{self, Entries};
 use consortium_documents::{Document, LEDGER_DOCUMENT_BYTES_MAX};
 use consortium_records::{Operation, Transaction, Update};
 use consortium_rulebook::{Rulebook, Space};
@@ -108,12 +109,12 @@ impl<'a> Attachments<'a> {
         })
     }
 
-    /// Sets the write's idempotency key to `id`. Returns false if it was signed before and cannot
-    /// be resumed, because it has ended or had other files.
-    pub async fn set_id(&mut self, id: &str) -> Result<bool, Error> {
+    /// Sets the write's idempotency key to `id`. Fails if it was signed before and cannot be
+    /// resumed, because it has ended or had other files.
+    pub async fn set_id(&mut self, id: &str) -> Result<(), Error> {
         self.id = Some(id.to_owned());
         if !self.entries.is_retry(id).await? {
-            return Ok(true);
+            return Ok(());
         }
 
         let kept = self.entries.kept_attachments(id)?;
@@ -124,8 +125,12 @@ impl<'a> Attachments<'a> {
             && pairs.all(|(planned, document)| document.has_content_of(&planned.described));
         if is_same {
             self.uploaded = documents;
+            return Ok(());
         }
-        Ok(is_same)
+
+        // New documents would make it another write, whose id is used up even if the first failed.
+        self.entries.require_no_effect(id).await?;
+        Err(entries::Error::from(ClientError::Conflict).into())
     }
 
     /// Returns whether an interrupted run has uploaded the files. Its write may have executed, so a

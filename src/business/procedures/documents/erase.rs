@@ -362,6 +362,8 @@ async fn forget(entries: &Entries, key: Bytes) -> Result<(), Error> {
         reason: why.to_string(),
     })?;
 
-    let checked = entries.check(operation.into()).await?;
-    Error::unless_rejected(entries.submit(&checked, None, Wait::Durable).await?)
+    let (submitted, _) = entries
+        .submit(operation.into(), None, Wait::Durable)
+        .await?;
+    Error::unless_rejected(submitted)
 }

@@ -173,8 +173,8 @@ impl Procedure for Put<'_> {
             Step::Submit => {
                 let document = self.document().clone();
                 let operation = request.operation(&document.to_json())?;
-                let checked = self.entries.check(operation.clone()).await?;
-                let submitted = self.entries.submit(&checked, None, Wait::Durable).await?;
+                let write = self.entries.submit(operation.clone(), None, Wait::Durable);
+                let (submitted, _) = write.await?;
 
                 self.state.outcome = Some(Outcome {
                     document,

@@ -148,8 +148,8 @@ async fn a_proof_of_a_document_discloses_nothing_else_of_a_confidential_value() 
                 key: key.as_bytes(),
                 value: value.as_bytes(),
             };
-            let checked = entries.check(put.to_bytes().unwrap().into()).await.unwrap();
-            entries.submit(&checked, None, Wait::Durable).await.unwrap();
+            let put = put.to_bytes().unwrap().into();
+            entries.submit(put, None, Wait::Durable).await.unwrap();
 
             let lookup = Lookup {
                 entries: &entries,

@@ -175,7 +175,8 @@ async fn finish_one(in_flight: &mut JoinSet<Result<(), Error>>) -> Result<(), Er
 
 async fn put_piece(entries: Entries, key: String, value: Vec<u8>) -> Result<(), Error> {
     let checked = checked_put(&entries, &key, &value).await?;
-    let submitted = entries.submit(&checked, None, Wait::Durable).await?;
+    let put = checked.operation().clone();
+    let (submitted, _) = entries.submit(put, None, Wait::Durable).await?;
     Error::unless_rejected(submitted)
 }
 

@@ -1,7 +1,7 @@
 //! Proposes all rows as one agreement, if other companies must sign them.
 //!
-//! Its writes have the same conditions as those of an ordinary import. If a file is proposed twice,
-//! only one of the agreements can therefore take effect.
+//! Its writes have the same conditions as those of an ordinary import. The proposal's id follows
+//! from them and from the rows, so repeating the import returns the agreement that is still open.
 
 use bytes::Bytes;
 use consortium_api::Wait;
@@ -70,11 +70,12 @@ impl Importer<'_> {
         }
 
         let entries = &self.judge.entries;
-        let checked = entries.check(operation.clone()).await?;
-        let submitted = Box::new(entries.submit(&checked, None, Wait::Durable).await?);
+        let (submitted, _) = entries
+            .submit(operation.clone(), None, Wait::Durable)
+            .await?;
         report(Event::Proposed {
             operation,
-            submitted,
+            submitted: Box::new(submitted),
         });
         Ok(())
     }

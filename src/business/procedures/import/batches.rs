@@ -28,9 +28,6 @@ const BATCH_CHANGES_MAX: usize = 128;
 /// would exceed the pages that one block may touch, and be postponed.
 const TRIALS_MAX: usize = 16;
 const WRITES_MAX: usize = 32;
-/// Some values are lost if the process ends between their write and their upload. Only as many of
-/// those are written at once as the client can upload.
-const LOSABLE_ROWS_MAX: usize = 8;
 /// How often the keys of one batch are read again while other writers keep changing them.
 const REFRESHES_MAX: usize = 3;
 /// How many keys of one batch are read again at once. With [`WRITES_MAX`] batches, that is half of
@@ -65,19 +62,16 @@ impl Importer<'_> {
         state: &mut State,
         report: Reporter<'_, Event>,
     ) -> Result<(), Error> {
-        let fitting = (BATCH_CHANGES_MAX / (1 + rows.parts_max)).max(1);
-        let (rows_max, mut batches_max) = if rows.can_lose_values {
-            (1, LOSABLE_ROWS_MAX)
-        } else if step == Step::Write {
-            (fitting, WRITES_MAX)
+        let rows_max = (BATCH_CHANGES_MAX / (1 + rows.parts_max)).max(1);
+        let batches_max = if step != Step::Write {
+            TRIALS_MAX
+        } else if rows.has_derived_fields {
+            1
         } else {
-            (fitting, TRIALS_MAX)
+            WRITES_MAX
         };
-        if rows.has_derived_fields && step == Step::Write {
-            batches_max = 1;
-        }
 
-        // After a failure, the batches under way still finish, so that their values are uploaded.
+        // After a failure, the batches under way still finish, so that they are reported.
         let is_stopped = Cell::new(false);
         let mut results = stream::iter(self.batches(rows, rows_max))
             .take_while(|_| ready(!is_stopped.get() && !self.is_cancelled.get()))
@@ -248,13 +242,14 @@ impl Importer<'_> {
         let result = if step == Step::Try {
             Some(self.judge.entries.dry_run(operation.clone()).await?.result)
         } else {
-            let checked = self.judge.entries.check(operation.clone()).await?;
-            let checked = checked.with_repeatable_salts();
-            self.judge
+            // The conditions on the versions let a batch take effect once, however late it is
+            // repeated, so it needs no id.
+            let write = self
+                .judge
                 .entries
-                .submit(&checked, None, Wait::Durable)
-                .await?
-                .result
+                .submit(operation.clone(), None, Wait::Durable);
+            let (submitted, _) = write.await?;
+            submitted.result
         };
 
         Ok(result.filter(|outcome| outcome.code != 0))

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
-use consortium_client::entries::{Content, StoredForm, Unreadable};
+use consortium_client::entries::{Content, StoredForm};
 use consortium_records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
 use consortium_sheets::{Entry, Spool, is_same_value};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -246,38 +246,27 @@ impl Judge {
         Ok(Decision::new(plan, &new, old, space))
     }
 
-    /// Compares a row with the version `now`. If an earlier run has stopped between writing that
-    /// version and uploading its value, this uploads it.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "any other content is not the row's value"
-    )]
+    /// Compares a row with the version `now`.
     pub(super) async fn find(
         &self,
         entry: &Entry,
         stored_key: &Bytes,
         now: &Version,
     ) -> Result<(Found, Content), Error> {
-        let is_dry_run = self.options.is_dry_run;
-        let opening = self
-            .entries
-            .open_resuming(stored_key, now, &entry.value, is_dry_run);
-        let content = opening.await?;
+        let content = self.entries.open_version(stored_key, now).await?;
 
         let mut values = [&entry.value].into_iter().chain(&entry.untyped_value);
         let is_same = |value: &[u8], found: &[u8]| {
             is_same_value(&self.filled_from(&entry.key, value, found), found)
         };
-        let found = match &content {
-            Content::Value(found) if values.any(|value| is_same(value, found)) => Found::Same,
-            Content::Forgotten => Found::Forgotten,
-            Content::Unreadable(Unreadable::Unavailable)
-                if now.client == self.client.public()
-                    && self.entries.placement(&entry.key).await?.can_lose_value =>
-            {
-                Found::Lost
-            }
-            _ => Found::Other,
+        let found = if let Content::Value(found) = &content
+            && values.any(|value| is_same(value, found))
+        {
+            Found::Same
+        } else if content == Content::Forgotten {
+            Found::Forgotten
+        } else {
+            Found::Other
         };
         Ok((found, content))
     }

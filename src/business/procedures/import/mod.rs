@@ -76,7 +76,6 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Read,
-    /// Also finishes the uploads of an interrupted run.
     Compare,
     Try,
     Write,
@@ -138,12 +137,10 @@ pub enum Problem {
 
 #[derive(Debug)]
 pub enum Event {
-    /// A step begins to work through `rows` rows. If it `can_lose_values`, the process should not
-    /// end abruptly, but cancel the import and let it finish the writes under way.
+    /// A step begins to work through `rows` rows.
     Started {
         step: Step,
         rows: u64,
-        can_lose_values: bool,
     },
     Compared {
         rows: u64,
@@ -325,8 +322,7 @@ impl<'a> Import<'a> {
         options: Options,
         is_cancelled: &'a Cell<bool>,
     ) -> Result<Self, Error> {
-        // Each batch is checked before it is passed on, so signing need not check it again.
-        let mut entries = client.without_lookups().entries();
+        let mut entries = client.entries();
         if let Some(keystore) = keystore {
             entries = entries.with_keystore(keystore);
         }
@@ -398,7 +394,6 @@ impl Procedure for Import<'_> {
             report(Event::Started {
                 step: *step,
                 rows: rows.count,
-                can_lose_values: rows.can_lose_values && *step == Step::Write,
             });
         }
 

@@ -9,8 +9,6 @@ pub(super) enum Found {
     Other,
     /// This version or an earlier one was erased.
     Forgotten,
-    /// The importer's key has written this version, but its value was lost before the upload.
-    Lost,
     /// The row differs, and comes from an export without private fields that the importer can read.
     Fuller,
 }
@@ -60,9 +58,7 @@ impl Plan {
             (Found::Forgotten, _) | (Found::Other | Found::Fuller, Existing::Keep) => Self::Keep,
             (Found::Fuller, _) => Self::Partial,
             (Found::Other, _) if is_newer => Self::Outdated,
-            (Found::Lost, _) | (Found::Other, Existing::Replace | Existing::Update) => {
-                Self::Write { version }
-            }
+            (Found::Other, Existing::Replace | Existing::Update) => Self::Write { version },
             (Found::Other, Existing::Stop) => Self::Conflict,
         }
     }

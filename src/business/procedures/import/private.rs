@@ -33,10 +33,6 @@ pub(super) fn overhead_bytes(space: &Space, key: &[u8]) -> usize {
         .sum()
 }
 
-pub(super) fn has_erasable_fields(space: &Space) -> bool {
-    space.groups.iter().any(|group| group.is_erasable)
-}
-
 impl Judge {
     /// Returns the space of `key`, if that has private fields.
     pub(super) fn private_space(&self, key: &[u8]) -> Option<&Space> {
@@ -93,14 +89,6 @@ impl Judge {
         }
         if !left_out.is_empty() {
             return Found::Fuller;
-        }
-
-        // An earlier run may have stopped between the write and the upload of an erasable part.
-        let hidden = record.hidden_fields.iter();
-        let missing = hidden.filter(|field| field.reason == Hidden::Unavailable);
-        let missing = Vec::from_iter(missing.map(|field| &field.name));
-        if record.client == Some(self.client.public()) && is_same_without(&value, &missing, whole) {
-            return Found::Lost;
         }
         Found::Other
     }

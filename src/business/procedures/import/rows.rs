@@ -26,8 +26,6 @@ pub(super) struct Rows {
     pub(super) overhead_bytes: usize,
     /// The most parts with private fields that any row can have.
     pub(super) parts_max: usize,
-    /// Whether some row has a value whose upload no later run could finish.
-    pub(super) can_lose_values: bool,
     /// Whether a row can be computed from earlier ones, so that they must be written in order.
     pub(super) has_derived_fields: bool,
 }
@@ -41,7 +39,6 @@ impl Rows {
             stored_prefix: Vec::new(),
             overhead_bytes: 0,
             parts_max: 0,
-            can_lose_values: false,
             has_derived_fields: false,
         })
     }
@@ -110,7 +107,6 @@ impl Importer<'_> {
             let mut placement = self.judge.entries.placement(&entry.key).await?;
             if let Some(space) = self.judge.private_space(&entry.key) {
                 placement.overhead_bytes += private::overhead_bytes(space, &entry.key);
-                placement.can_lose_value |= private::has_erasable_fields(space);
                 rows.parts_max = rows.parts_max.max(space.groups.len());
             }
             if plain_bytes(&entry) + placement.overhead_bytes > self.operation_bytes_max {
@@ -119,7 +115,6 @@ impl Importer<'_> {
             }
 
             rows.overhead_bytes = rows.overhead_bytes.max(placement.overhead_bytes);
-            rows.can_lose_values |= placement.can_lose_value;
             rows.has_derived_fields |= self.judge.derived_space(&entry.key).is_some();
             rows.push(&entry, placement.stored_key.into())?;
         }

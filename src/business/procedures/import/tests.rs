@@ -2,9 +2,6 @@
 
 use std::fs;
 
-use bytes::Bytes;
-use consortium_api::Wait;
-use consortium_application::kv;
 use consortium_client::entries::Content;
 use consortium_records::Mode;
 
@@ -59,7 +56,6 @@ fn another_value_is_replaced_only_on_request_and_never_after_an_erasure() {
         (Found::Other, None, Existing::Update, write),
         (Found::Other, Some(2), Existing::Update, Plan::Outdated),
         (Found::Forgotten, None, Existing::Update, Plan::Keep),
-        (Found::Lost, Some(2), Existing::Stop, write),
     ] {
         let plan = Plan::of(found, 3, exported, existing);
         assert_eq!(plan, want, "{found:?}, {exported:?}, {existing:?}");
@@ -137,7 +133,7 @@ async fn an_interrupted_import_writes_each_row_once_in_every_kind_of_space() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_cancelled_import_begins_no_batch_and_a_missing_upload_is_finished() {
+async fn a_cancelled_import_begins_no_batch() {
     let members = TestLedger::start(APPLICATION, 1).await;
     let owner = Owner::with_spaces(&members, Mode::Once).await;
     let is_cancelled = Cell::new(false);
@@ -149,21 +145,9 @@ async fn a_cancelled_import_begins_no_batch_and_a_missing_upload_is_finished() {
     let result = run(cancelled, &mut cancel).await;
     assert_decides(result, Err(RunError::Failed(Error::Cancelled)));
 
-    // A run that is killed before its upload leaves this digest.
-    let key = format!("{FORGETTABLE}row-0");
-    let put = |value: &[u8]| {
-        let key = key.as_bytes();
-        Bytes::from(kv::Operation::Put { key, value }.to_bytes().unwrap())
-    };
-    let client = &owner.client;
-    let spaces = client.inspect(&put(b"plain")).await.unwrap();
-    let digest = client.repeatable_digest(&spaces[0], key.as_bytes(), value(0).as_bytes());
-    let submitted = client.submit(put(&digest.unwrap()), Wait::Durable).await;
-    assert_eq!(submitted.unwrap().result.unwrap().code, 0);
-
     is_cancelled.set(false);
     let resumed = import(&members, &owner, FORGETTABLE, 2, &is_cancelled);
     let counts = run(resumed, &mut drop::<Event>).await.unwrap();
-    assert_eq!((counts.unchanged, counts.created), (1, 1));
+    assert_eq!((counts.unchanged, counts.created), (0, 2));
     assert_written_once(&owner, FORGETTABLE, 2).await;
 }

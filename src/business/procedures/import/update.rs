@@ -9,7 +9,7 @@
 //!   Enforced by `plan_update`. Tested by `an_update_changes_only_the_columns_of_its_file`.
 
 use bytes::Bytes;
-use consortium_client::entries::{Content, Hidden, Unreadable};
+use consortium_client::entries::{Content, Hidden};
 use consortium_records::Version;
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, is_same_value};
@@ -78,18 +78,16 @@ impl Judge {
         let refuse = |refusal| Ok(Decision::refused(refusal, has_value));
 
         let record = records.get(stored_key);
-        let (mut found, content) = match record {
+        let (found, content) = match record {
             Some(record) => (Found::Other, record.content.clone()),
-            None => self.find_base(row, stored_key, now).await?,
+            None => self.find(row, stored_key, now).await?,
         };
         if matches!(found, Found::Same | Found::Forgotten) {
             return skip(Plan::of(found, now.number, None, Existing::Update));
         }
 
         let Content::Value(old) = &content else {
-            return if found == Found::Lost && now.number == 1 {
-                Ok(self.plan_creation(row, now.number))
-            } else if has_value {
+            return if has_value {
                 refuse(Refusal::Unreadable)
             } else if self.was_ever_forgotten(stored_key, now, None).await? {
                 skip(Plan::Keep)
@@ -100,7 +98,7 @@ impl Judge {
         let Some(merged) = merge(old, &row.value) else {
             return refuse(Refusal::Unreadable);
         };
-        if merged.changed_fields.is_empty() && found != Found::Lost {
+        if merged.changed_fields.is_empty() {
             return skip(Plan::Unchanged);
         }
 
@@ -118,14 +116,10 @@ impl Judge {
         let mut hidden_names = Vec::new();
         for field in record.iter().flat_map(|record| &record.hidden_fields) {
             hidden_names.push(field.name.as_str());
-            if !changed.contains(&field.name) || field.reason == Hidden::Forgotten {
-                continue;
-            }
-            if field.reason != Hidden::Unavailable || now.client != self.client.public() {
+            if changed.contains(&field.name) && field.reason != Hidden::Forgotten {
                 let field = field.name.clone();
                 return refuse(Refusal::Hidden { field });
             }
-            found = Found::Lost;
         }
 
         let plan = Plan::of(found, now.number, row.exported_version, Existing::Update);
@@ -151,40 +145,6 @@ impl Judge {
             merged: Some(self.without_computed(&row.key, merged.value, changed)),
             ..Decision::without_effects(plan, has_value)
         })
-    }
-
-    /// Returns the content into which the row is merged. If an earlier run has stopped before it
-    /// uploaded a value, that value is built again from the version before it.
-    async fn find_base(
-        &self,
-        row: &Entry,
-        stored_key: &Bytes,
-        now: &Version,
-    ) -> Result<(Found, Content), Error> {
-        let (found, content) = self.find(row, stored_key, now).await?;
-        if !matches!(content, Content::Unreadable(Unreadable::Unavailable)) {
-            return Ok((found, content));
-        }
-
-        let mut versions = self.entries.history(&row.key[..]).await?;
-        while let Some(earlier) = versions.next().await? {
-            if earlier.version == now.number.checked_sub(1)
-                && let Content::Value(old) = &earlier.content
-                && let Some(merged) = merge(old, &row.value)
-            {
-                let whole = Entry {
-                    value: merged.value,
-                    untyped_value: None,
-                    ..row.clone()
-                };
-                let (found, content) = self.find(&whole, stored_key, now).await?;
-                if found == Found::Lost {
-                    return Ok((found, earlier.content.clone()));
-                }
-                return Ok((found, content));
-            }
-        }
-        Ok((found, content))
     }
 
     /// Returns whether the rulebook declares the fields of `key`, and `name` is not one of them.

@@ -57,8 +57,7 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         None => None,
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let checked = writer.check(operation.clone(), args.id.as_deref()).await?;
-    let answer = writer.submit_new(&checked, named, Wait::Durable).await;
+    let answer = Box::pin(writer.submit(&operation, named, Wait::Durable)).await;
     let answer = args.set.unless_keys_changed(&writer, id, answer).await?;
     let submitted = &answer.submitted;
     finish_attachments(common, attachments.as_ref(), Some(submitted)).await;
@@ -85,39 +84,61 @@ async fn prepare<'a>(
     args: &'a ProposeArgs,
     client: &Client,
     writer: &'a Writer,
-    terms: Update,
+    mut terms: Update,
 ) -> Result<Prepared<'a>, Failure> {
-    // A plain proposal may be meant to become valid later, so it only gets a warning.
-    let must_pass = args.title.is_some() || !terms.sets.is_empty() || args.attach.is_given();
     let id = args.id.as_deref();
     let mut attachments = args.attach.plan(writer, &terms, id).await?;
-    let trial = match &attachments {
-        Some(attachments) => attachments.with_placeholders(terms.clone()).explained()?,
-        None => terms.clone(),
+
+    // The terms of a retry may fail only because they have already executed.
+    let is_retry = match id {
+        Some(id) => Box::pin(writer.entries.is_retry(id)).await,
+        None => Ok(false),
     };
-    let mut operation = public_proposal(args, writer, trial).await?;
-    refuse_forgettable(client, &operation).await?;
-    let warning = try_first(args, client, writer, &operation, must_pass).await?;
-    name_readers(writer, &operation).await;
+    let mut warning = None;
+    if !is_retry.map_err(|error| writer.failure(error))? {
+        let trial = match &attachments {
+            Some(attachments) => attachments.with_placeholders(terms.clone()).explained()?,
+            None => terms.clone(),
+        };
+        warning = try_terms(args, client, writer, trial).await?;
+    }
 
     if let Some(attachments) = &mut attachments {
-        // The trial only warns of a broken private rule, which would waste the upload.
-        writer.seal_for_dry_run(operation).await?;
         let uploaded = attachments.upload(terms, printer(common)).await;
-        let terms = uploaded.map_err(|error| explain(writer, error))?;
-        operation = public_proposal(args, writer, terms).await?;
+        terms = uploaded.map_err(|error| explain(writer, error))?;
     }
 
     Ok(Prepared {
-        operation,
+        operation: proposal(args, terms)?,
         attachments,
         warning,
     })
 }
 
+/// Checks the `terms` of a new proposal, and returns a warning if they would fail now.
+async fn try_terms(
+    args: &ProposeArgs,
+    client: &Client,
+    writer: &Writer,
+    terms: Update,
+) -> Result<Option<String>, Failure> {
+    // A plain proposal may be meant to become valid later, so it only gets a warning.
+    let must_pass = args.title.is_some() || !terms.sets.is_empty() || args.attach.is_given();
+    let operation = public_proposal(args, writer, terms).await?;
+    refuse_forgettable(client, &operation).await?;
+    let warning = try_first(args, client, writer, &operation, must_pass).await?;
+    name_readers(writer, &operation).await;
+
+    // The trial only warns of a broken private rule, which would waste the upload.
+    if args.attach.is_given() {
+        writer.seal_for_dry_run(operation).await?;
+    }
+    Ok(warning)
+}
+
 /// Says who can read the private fields of the proposal `operation`, before it is sent.
 async fn name_readers(writer: &Writer, operation: &Bytes) {
-    // Submitting makes the same plan, and reports its errors unless this is a retry.
+    // Submitting makes the same plan, and reports its errors.
     let readers = writer.entries.readers_of(operation.clone()).await;
     let readers = Vec::from_iter(readers.unwrap_or_default());
     if !readers.is_empty() {
@@ -149,14 +170,6 @@ async fn try_first(
         Trial::Fails(failure) => failure,
     };
 
-    // The terms of a repeated proposal may fail because they have already executed.
-    if let Some(id) = &args.id {
-        let is_retry = writer.entries.is_retry(id).await;
-        if is_retry.map_err(|error| writer.failure(error))? {
-            return Ok(None);
-        }
-    }
-
     if must_pass {
         failure.what.insert_str(0, "nothing was proposed, because ");
         return Err(failure);
@@ -171,9 +184,7 @@ async fn public_proposal(
     mut terms: Update,
 ) -> Result<Bytes, Failure> {
     if !terms.sets.is_empty() {
-        let public = writer
-            .entries
-            .without_secret_sets(terms, args.id.as_deref());
+        let public = writer.entries.without_secret_sets(terms);
         terms = public.await.map_err(|error| writer.failure(error))?;
     }
     proposal(args, terms)

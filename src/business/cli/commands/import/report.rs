@@ -14,14 +14,12 @@ use consortium_cli::shared::outcome::describe;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure, SIZE_LIMIT};
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Columns, Meter, Output, pairs, say};
-use consortium_cli::shell::signals::Signals;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{procedure, terminal};
 use consortium_client::entries;
 use consortium_procedures::{RequestError, RunError};
 use consortium_records::Code;
 use consortium_sheets::Entry;
-use futures_util::FutureExt;
 use serde_json::json;
 
 use crate::commands::import::{Existing, ImportArgs};
@@ -33,18 +31,16 @@ use crate::shared::wording::TRANSACT;
 /// Fewer rows take too little time for progress lines in a log.
 const LOGGED_ROWS_MIN: u64 = 10_000;
 /// The advice for a row whose key already exists in a space whose entries never change.
-const TAKEN: &str = "add --existing keep to skip such rows. If a killed import has left this key \
-                     without its value, write the row under another key";
+const TAKEN: &str = "add --existing keep to skip such rows";
 
 pub(super) struct Report<'a> {
     common: &'a Common,
     args: &'a ImportArgs,
     targets: &'a Targets,
-    /// Set after a signal, or after `own_failure`.
+    /// Set after `own_failure`.
     is_cancelled: &'a Cell<bool>,
     /// The error that has stopped the report, for example because its output was closed.
     own_failure: Option<Failure>,
-    signals: Option<Signals>,
     meter: Option<Meter>,
     columns: Columns,
     /// The number of written rows, once the writing has begun.
@@ -71,7 +67,6 @@ impl<'a> Report<'a> {
             targets,
             is_cancelled,
             own_failure: None,
-            signals: None,
             meter: None,
             columns: Columns::default(),
             written: None,
@@ -88,23 +83,11 @@ impl<'a> Report<'a> {
             self.own_failure.get_or_insert(failure);
             self.is_cancelled.set(true);
         }
-        if let Some(signals) = &mut self.signals
-            && signals.any().now_or_never().is_some()
-        {
-            self.is_cancelled.set(true);
-        }
     }
 
     fn try_show(&mut self, event: Event) -> Result<(), Failure> {
         match event {
-            Event::Started {
-                step,
-                rows,
-                can_lose_values,
-            } => {
-                self.start(step, rows);
-                self.signals = can_lose_values.then(Signals::listen).transpose()?;
-            }
+            Event::Started { step, rows } => self.start(step, rows),
             Event::Proposed {
                 operation,
                 submitted,

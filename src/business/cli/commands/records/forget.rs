@@ -104,7 +104,8 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
 
     // Only the values say where the pieces are.
     let documents = erase::erasable_in(&writer.entries, &key, None).await;
-    let submitted = writer.submit(&checked, None, Wait::Durable).await?;
+    let answer = writer.submit(operation, None, Wait::Durable).await?;
+    let submitted = answer.submitted;
     let result = submitted.result.as_ref().map(|result| {
         if is_key_unchecked && result.code == 0 {
             return "recorded (the key was not checked)".to_owned();

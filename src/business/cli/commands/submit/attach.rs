@@ -38,11 +38,11 @@ async fn try_write(
     mut trial: Update,
 ) -> Result<(), Failure> {
     if !trial.sets.is_empty() {
-        let public = writer.entries.without_secret_sets(trial, None).await;
+        let public = writer.entries.without_secret_sets(trial).await;
         trial = public.map_err(|error| writer.failure(error))?;
     }
     let trial = with_terms(original, trial).explained()?;
-    writer.check(trial.clone(), None).await?;
+    writer.check(trial.clone()).await?;
     let sealed = writer.seal_for_dry_run(trial.clone()).await?;
 
     // A credential may be allowed to write although it cannot try the write.

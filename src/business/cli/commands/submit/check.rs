@@ -35,14 +35,14 @@ pub(super) struct LineWriter {
 }
 
 impl Sender for LineWriter {
-    type Checked = Checked;
+    type Checked = Bytes;
     type Memory = LineCheck;
 
     async fn check(
         &self,
         memory: &mut LineCheck,
         line: Unchecked<'_>,
-    ) -> Result<Prepared<Checked>, Failure> {
+    ) -> Result<Prepared<Bytes>, Failure> {
         let checked = memory.line(
             &self.client,
             &self.writer,
@@ -50,15 +50,20 @@ impl Sender for LineWriter {
             line.read_at,
             line.is_busy,
         );
-        let (checked, is_alone) = self.writer.unless_executed(line.id, checked.await).await?;
+        let (confidential_keys, is_alone) = match checked.await {
+            Ok((checked, is_alone)) => (checked.confidential_keys().to_vec(), is_alone),
+            // The line may be a retry, which only its submission can tell.
+            Err(_) if line.id.is_some() => (Vec::new(), true),
+            Err(failure) => return Err(failure),
+        };
 
         // A line with a confidential value can be overtaken while it is sealed again.
         let keys = match line.id {
             Some(_) => keys_of(line.operation),
-            None => checked.confidential_keys().to_vec(),
+            None => confidential_keys,
         };
         Ok(Prepared {
-            checked,
+            checked: line.operation.clone(),
             keys,
             is_alone,
         })
@@ -66,11 +71,11 @@ impl Sender for LineWriter {
 
     async fn send(
         &self,
-        checked: &Checked,
+        operation: &Bytes,
         named: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Answer, Failure> {
-        self.writer.submit_new(checked, named, wait).await
+        self.writer.submit(operation, named, wait).await
     }
 
     async fn explain(&self, operation: &[u8], outcome: &Outcome) -> Failure {

@@ -44,7 +44,7 @@ pub(crate) async fn run(
 
 /// Shows the records of `operation` with the values that the rulebook would fill in.
 pub(crate) async fn show_derived(writer: &Writer, operation: &Bytes) -> Result<(), Failure> {
-    if !writer.check(operation.clone(), None).await?.needs_plan() {
+    if !writer.check(operation.clone()).await?.needs_plan() {
         return Ok(());
     }
 

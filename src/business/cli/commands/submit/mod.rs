@@ -107,7 +107,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
 
     if let Some(mut whole) = update.take() {
         if args.dry_run {
-            let public = writer.entries.without_secret_sets(whole, None).await;
+            let public = writer.entries.without_secret_sets(whole).await;
             whole = public.map_err(|error| writer.failure(error))?;
         }
         operation = Some(set::encode(whole.clone())?);
@@ -142,19 +142,15 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     };
 
     let named = keystore.as_ref().zip(options.id.as_deref());
-    let write = async {
-        if let Some(update) = update {
-            let submitted = set::submit(&writer, update, id).await;
-            let submitted = args.set.unless_keys_changed(&writer, id, submitted).await?;
-            return Ok(submitted.map(Answer::from));
-        }
-
-        let checked = writer
-            .check(operation.clone(), options.id.as_deref())
-            .await?;
-        writer.submit_new(&checked, named, wait).await.map(Some)
+    let written = if let Some(update) = update {
+        let submitted = Box::pin(set::submit(&writer, update, id)).await;
+        let submitted = args.set.unless_keys_changed(&writer, id, submitted).await;
+        submitted.map(|submitted| submitted.map(Answer::from))
+    } else {
+        let answer = Box::pin(writer.submit(&operation, named, wait)).await;
+        answer.map(Some)
     };
-    let answer = match client.preparing(named.is_some(), Box::pin(write)).await {
+    let answer = match written {
         Err(failure) if options.proof.is_none() && retry::has_succeeded(&failure) => None,
         result => result?,
     };

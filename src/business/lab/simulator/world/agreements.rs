@@ -5,7 +5,7 @@ use serde_json::json;
 use super::writers::{Mode, Reply};
 use super::{Outcome, World};
 use crate::Result;
-use crate::findings::Symptom;
+use crate::findings::{Fact, Symptom};
 use crate::model::{Operation, Place, Write};
 use crate::plan::{Company, Flag, Kind, Step, Via};
 
@@ -14,6 +14,8 @@ pub(super) struct Proposal {
     pub(super) write: Write,
     id: String,
     is_draft: bool,
+    /// A draft becomes a proposal only when it is approved, with the versions that it has then.
+    was_draft: bool,
 }
 
 impl Proposal {
@@ -59,6 +61,7 @@ impl World {
                 write,
                 id: id.into(),
                 is_draft,
+                was_draft: is_draft,
             });
         }
         Ok(reply.outcome)
@@ -85,11 +88,10 @@ impl World {
             write,
             id,
             is_draft,
+            was_draft,
         } = self.proposals.remove(index);
-        let is_undisturbed = self
-            .model
-            .events_since(&write.key, &write.origin)
-            .is_empty();
+        let events = self.model.events_since(&write.key, &write.origin);
+        let is_undisturbed = events.is_empty();
 
         // A draft is encrypted for the readers that the rulebook has when it is approved.
         if step.kind == Kind::ApproveDraft {
@@ -118,6 +120,11 @@ impl World {
         if step.kind == Kind::Accept {
             let executions = self.observe(&write).await?;
             self.check_once(&write, &reply.outcome, executions);
+            if executions > 0 && !was_draft && events.contains(&Fact::Overwritten) {
+                let detail = "an agreement has overwritten a later write";
+                self.model
+                    .report(Symptom::LostUpdate, &write.key, &write.origin, detail);
+            }
         } else {
             self.require_no_effect(&write).await?;
         }
@@ -141,6 +148,7 @@ impl World {
                     write,
                     id,
                     is_draft,
+                    was_draft,
                 },
             );
         } else if step.kind == Kind::ApproveDraft {
@@ -152,6 +160,7 @@ impl World {
                 write,
                 id,
                 is_draft: false,
+                was_draft,
             });
         }
         Ok(reply.outcome)
