@@ -1,4 +1,4 @@
-//! Sends separately signed transactions as one *bundle*, which shares a request and a proof.
+//! Sends several transactions as one *bundle*, which shares a request and a proof.
 //!
 //! Each transaction of a bundle can also be sent alone. A retry relies on that, and so does a write
 //! whose bundle the members have refused.
@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use consortium_api::Wait;
-use consortium_blocks::{GROUP_TRANSACTIONS_MAX, SignedGroup};
+use consortium_blocks::{GROUP_TRANSACTIONS_MAX, SHARED_SIGNATURE_BYTES_MAX, SignedGroup};
 use consortium_committee::Height;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -21,6 +21,9 @@ pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
 /// its sequence number, expiry and length.
 pub(super) const GROUP_BYTES: usize = 8;
 pub(super) const TRANSACTION_BYTES: usize = 24;
+/// The most that an operation grows by when it is signed for a bundle.
+const BUNDLED_BYTES_MAX: usize =
+    GROUP_FRAME_BYTES + GROUP_BYTES + TRANSACTION_BYTES + SHARED_SIGNATURE_BYTES_MAX;
 
 /// The signed transactions of one request.
 pub(super) struct Bundle {
@@ -51,7 +54,7 @@ pub(super) fn bundle_length(waiting: &VecDeque<Job>, bytes_max: usize) -> usize 
     let mut ids = BTreeSet::new();
     let mut length = 0;
     for job in waiting.iter().take(GROUP_TRANSACTIONS_MAX) {
-        bytes += GROUP_FRAME_BYTES + GROUP_BYTES + TRANSACTION_BYTES + job.operation.len();
+        bytes += BUNDLED_BYTES_MAX + job.operation.len();
         if bytes > bytes_max || job.wait != first.wait || !may_join_bundle(job) {
             break;
         }

@@ -6,8 +6,6 @@
 //! - A transaction with an id is sent only after it has been saved. Tested by
 //!   `nothing_is_sent_until_its_bundle_is_saved`.
 
-use std::slice;
-
 use consortium_blocks::{SignedGroup, Transaction};
 use rand::rngs::ChaCha12Rng;
 use rand::{Rng, SeedableRng};
@@ -15,13 +13,6 @@ use rand::{Rng, SeedableRng};
 use super::queue::Job;
 use crate::keystore::random_bytes;
 use crate::{ClientError, Kept, Keystore, Shared, sequence_of};
-
-/// Signs `transactions` so that each can be sent and proved without the others.
-pub(super) fn sign_each(shared: &Shared, transactions: &[Transaction]) -> Vec<SignedGroup> {
-    let chain = shared.rules.chain();
-    let sign = |transaction| SignedGroup::sign(chain, &shared.secret, slice::from_ref(transaction));
-    transactions.iter().map(sign).collect()
-}
 
 /// Signs `jobs` that have no id, in groups of at most `group_size`. Also returns the sequence
 /// number of each job.
@@ -44,7 +35,7 @@ pub(super) fn sign_without_ids(
     let sequences = Vec::from_iter(transactions.iter().map(|transaction| transaction.sequence));
 
     if group_size <= 1 {
-        return Ok((sign_each(shared, &transactions), sequences));
+        return Ok((shared.sign_each(&transactions)?, sequences));
     }
     let groups = transactions
         .chunks(group_size)
@@ -75,7 +66,7 @@ pub(super) async fn sign_and_save(
     }
 
     let mut fresh = Vec::new();
-    for (index, group) in sign_each(shared, &transactions).into_iter().enumerate() {
+    for (index, group) in shared.sign_each(&transactions)?.into_iter().enumerate() {
         fresh.push(Kept::new(ids[index], &transactions[index], group));
     }
     let chain = shared.rules.chain();

@@ -154,11 +154,12 @@ async fn read_facts(
     let has_id = requests.iter().any(|request| request.id.is_some());
     let id_began_at = has_id.then(|| facts.since());
 
+    // The guard comes last, because it hands its query to another task, which may send it at once.
     let reads = join(
-        steps::guard_all(&guard, &requests).boxed(),
         facts.read_ahead(&requests).boxed(),
+        steps::guard_all(&guard, &requests).boxed(),
     );
-    let (guarded, ()) = client.shared.beside_survey(id_began_at, reads).await;
+    let ((), guarded) = client.shared.beside_survey(id_began_at, reads).await;
     (facts, guarded)
 }
 
