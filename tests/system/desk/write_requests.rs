@@ -117,7 +117,7 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
     desk.restart_behind(&fronts);
     let erp = desk.program("erp --write *");
 
-    // A current read needs both members, and so does finding out that an id is new.
+    // A current read needs both members. An id is not looked up before it is used.
     let note = |number: u32| put("notes", &number.to_string(), 0, json!({"text": "new"}));
     let public = ["spaces", "spaces", "submission"];
     assert_requests(&erp, &members, note, &public).await;
@@ -130,18 +130,18 @@ async fn a_write_asks_each_question_once_and_all_in_one_round() {
     assert_requests(&erp, &members, invoice, &private).await;
 
     let total = |number: u32| set("invoices", &["1"], json!({"total": number}));
-    let before = ["earlier attempt", "earlier attempt", "record", "record"];
+    let before = ["record", "record"];
     let mut with_record = [&private[..], &before[..]].concat();
     with_record.sort_unstable();
     assert_requests(&erp, &members, total, &with_record).await;
 
-    // No member responds until all three questions have been asked.
+    // No member responds until both questions have been asked.
     members.iter().for_each(|requests| requests.hold(true));
     let release = async {
         let mut asked = BTreeSet::new();
         let has_asked_all = async || {
             asked.extend(members.iter().flat_map(|requests| requests.take()));
-            (asked == ["earlier attempt", "record", "spaces"].into()).then_some(())
+            (asked == ["record", "spaces"].into()).then_some(())
         };
         until_async("the first round of requests", has_asked_all).await;
         members.iter().for_each(|requests| requests.hold(false));

@@ -86,6 +86,33 @@ async fn a_follower_makes_no_request_for_each_new_part_or_block() {
 }
 
 #[tokio::test]
+async fn a_follower_takes_the_number_of_a_version_from_its_transaction() {
+    // This rulebook has a rule about the old version, so a follower must know that there is none.
+    let ledger = Companies::start();
+    let [alice, bob] = ["alice", "bob"].map(|name| ledger.identity(name));
+    let listing = bob.entries.list("invoices/").await.expect("a listing");
+    let follower = bob.entries.follow("invoices/", listing.position());
+    let follower = &mut follower.expect("a follower");
+
+    // The first record also needs the rulebook and the keys of its field space.
+    let mut counts = Vec::new();
+    for number in 0..=BLOCKS {
+        let record = invoice(json!({"total": number}));
+        let key = format!("invoices/{number}");
+        let written = alice.entries.write_json(key, &record).await;
+        written.expect("a write");
+
+        let (records, count) = follow(&ledger, follower, 1).await;
+        assert_eq!(records, [record]);
+        counts.push(count);
+    }
+
+    // Each block needs the proof of its events. A read of its record would double that at least.
+    let requests: usize = counts[1..].iter().sum();
+    assert!(requests < 2 * BLOCKS, "{counts:?}");
+}
+
+#[tokio::test]
 async fn a_follower_shows_of_a_hostile_part_only_what_a_read_does() {
     let ledger = Companies::start();
     let alice = ledger.identity("alice");

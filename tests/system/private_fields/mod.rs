@@ -1,5 +1,6 @@
 //! Records with private fields.
 
+mod batches;
 mod breaches;
 mod changes;
 mod commands;
