@@ -48,6 +48,7 @@ type Done<T> = Box<dyn FnOnce(Result<T, LogError>) + Send>;
 enum Job {
     Batch(Vec<(u8, Bytes)>, Done<Vec<Position>>),
     Prune(u64, Done<usize>),
+    BeginFile(Done<u64>),
 }
 
 /// A handle to a thread that owns a log. Dropping it completes all submitted work and then stops
@@ -137,6 +138,12 @@ impl<M: Medium> GroupCommit<M> {
         self.enqueue(Job::Prune(before, Box::new(done)));
     }
 
+    /// Begins a new file after all work submitted so far, so that all of that can be pruned. The
+    /// callback `done` receives the number of the new file.
+    pub fn begin_file(&self, done: impl FnOnce(Result<u64, LogError>) + Send + 'static) {
+        self.enqueue(Job::BeginFile(Box::new(done)));
+    }
+
     /// Returns a reader that any thread can use.
     pub fn reader(&self) -> LogReader<M> {
         self.reader.clone()
@@ -188,6 +195,7 @@ impl Job {
         match self {
             Job::Batch(_, done) => done(Err(error.clone())),
             Job::Prune(_, done) => done(Err(error.clone())),
+            Job::BeginFile(done) => done(Err(error.clone())),
         }
     }
 }
@@ -277,6 +285,7 @@ impl<M: Medium> Writer<M> {
         let mut group = Vec::new();
         let mut bytes = 0;
         let mut prune = None;
+        let mut begin_file = None;
         let file = self.log.end().file;
 
         while let Some(job) = next.take() {
@@ -293,6 +302,10 @@ impl<M: Medium> Writer<M> {
                     prune = Some((before, done));
                     break;
                 }
+                Job::BeginFile(done) => {
+                    begin_file = Some(done);
+                    break;
+                }
             }
 
             let is_full = bytes >= self.options.group_bytes_max
@@ -304,6 +317,9 @@ impl<M: Medium> Writer<M> {
 
         // One sync covers the whole group.
         self.finish(group);
+        if let Some(done) = begin_file {
+            done(self.log.begin_file());
+        }
 
         let active = &self.log.active;
         self.log.pool.keep_ahead_of(active.end, active.capacity);

@@ -237,6 +237,13 @@ impl<M: Medium> Log<M> {
         Ok(())
     }
 
+    /// Syncs the active file and begins another one, whose number it returns.
+    pub(super) fn begin_file(&mut self) -> Result<u64, LogError> {
+        self.check_alive()?;
+        self.rotate(0)?;
+        Ok(self.active.number)
+    }
+
     /// Removes or recycles the files numbered below `before`, and returns how many there were. The
     /// active file is never pruned.
     ///

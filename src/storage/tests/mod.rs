@@ -605,6 +605,20 @@ fn syncs_and_appended_bytes_are_counted() {
 }
 
 #[test]
+fn a_new_file_lets_all_earlier_records_be_pruned() {
+    let (disk, log, _) = new_log(0);
+    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    group.submit(vec![(1, Bytes::from_static(b"old"))], drop);
+    group.begin_file(|file| assert_eq!(file.expect("begins"), 2));
+    group.prune(2, drop);
+    let new = group.commit(vec![(1, Bytes::from_static(b"new"))]);
+    drop(group);
+
+    let (_, records, _) = open(&disk).expect("opens");
+    assert_eq!(Vec::from_iter(records.into_keys()), new.expect("durable"));
+}
+
+#[test]
 fn group_commit_tells_everybody_when_the_sync_fails() {
     let (disk, log, _) = new_log(0);
     let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
