@@ -40,8 +40,20 @@ pub struct Action {
     pub inputs: BTreeMap<String, BTreeSet<String>>,
     /// The spaces in which its expressions read other records, or add them up.
     pub looks_up: BTreeSet<String>,
+    /// All that `by` and `when` can read, apart from the fields that never change.
+    pub premises: BTreeSet<Premise>,
     pub(crate) today: PrivateRule,
     pub(crate) line: usize,
+}
+
+/// A record or a total whose change can close an [`Action`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Premise {
+    /// The references that lead from the action's record to this one, if it is another.
+    pub references: Vec<String>,
+    /// The name of one of that record's totals, or `None` for the record itself.
+    pub total: Option<String>,
 }
 
 /// An expression of an [`Action`].

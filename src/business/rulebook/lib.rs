@@ -31,7 +31,7 @@ mod space;
 mod tests;
 pub mod unstable;
 
-pub use self::action::{Action, Availability, Deadline, Expression};
+pub use self::action::{Action, Availability, Deadline, Expression, Premise};
 pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::check::{Finding, Report};
 pub use self::derive::{

@@ -8,7 +8,7 @@ use super::cases::{json, named_space};
 use super::item::{Item, Table};
 use super::labels;
 use super::totals::named_field;
-use crate::action::{Action, Expression};
+use crate::action::{Action, Expression, Premise};
 use crate::derive::{Input, Names, Purpose};
 use crate::error::Error;
 use crate::field::{Field, Kind, title_of};
@@ -54,6 +54,7 @@ pub(super) fn actions<'a>(
         let by = parties.into_iter().map(|party| reader.party(party));
         let by = by.collect::<Result<_, _>>()?;
         let when = table.read("when", |item| reader.expression(item, ""))?;
+        let premises = reader.premises();
         let due = table.read("due", |item| reader.expression(item, "string"))?;
         let is_task = table.read("task", Item::boolean)?;
 
@@ -83,6 +84,7 @@ pub(super) fn actions<'a>(
             sets: sets.unwrap_or_else(|| "{}".into()),
             inputs: [(space.name.clone(), BTreeSet::new())].into(),
             looks_up: BTreeSet::new(),
+            premises,
             today: today.map_err(|flaw| item.key_error(&flaw))?,
             line: item.key_error("").line,
         };
@@ -149,6 +151,20 @@ impl Reader<'_> {
             source: source.into(),
             formula: Some(formula.map_err(|flaw| item.error(&flaw))?),
         })
+    }
+
+    /// Returns what can change among the inputs of the expressions that have been read so far.
+    fn premises(&self) -> BTreeSet<Premise> {
+        let mut premises = BTreeSet::new();
+        for input in &self.inputs {
+            if input.is_total || !self.names.space(&input.space).keeps(&input.name) {
+                premises.insert(Premise {
+                    references: input.via.clone(),
+                    total: input.is_total.then(|| input.name.clone()),
+                });
+            }
+        }
+        premises
     }
 
     fn add_inputs(self, action: &mut Action) {

@@ -189,6 +189,12 @@ fn only_the_payer_is_asked_to_certify_and_only_once() {
     assert!(certify.is_task);
     assert_eq!(certify.reference.as_deref(), Some("application"));
     assert_eq!(Vec::from_iter(&certify.looks_up), ["certificates"]);
+    let premises = certify.premises.iter();
+    let totals = premises.filter_map(|premise| Some((&premise.references, premise.total.clone()?)));
+    assert_eq!(
+        Vec::from_iter(totals),
+        [(&Vec::new(), "certificates".into())]
+    );
     assert!(
         book.space("orders")
             .actions
