@@ -208,23 +208,41 @@ impl fmt::Display for Json {
             Self::Null => f.write_str("null"),
             Self::Bool(value) => write!(f, "{value}"),
             Self::Number(digits) => f.write_str(digits),
-            Self::String(text) => write!(f, "{}", Value::from(&**text)),
+            Self::String(text) => write_string(text, f),
             Self::Array(items) => {
                 f.write_str("[")?;
                 for (index, item) in items.iter().enumerate() {
-                    write!(f, "{}{item}", comma(index))?;
+                    f.write_str(comma(index))?;
+                    item.fmt(f)?;
                 }
                 f.write_str("]")
             }
             Self::Object(fields) => {
                 f.write_str("{")?;
                 for (index, (name, value)) in fields.iter().enumerate() {
-                    write!(f, "{}{}:{value}", comma(index), Value::from(&**name))?;
+                    f.write_str(comma(index))?;
+                    write_string(name, f)?;
+                    f.write_str(":")?;
+                    value.fmt(f)?;
                 }
                 f.write_str("}")
             }
         }
     }
+}
+
+/// Writes `text` as `serde_json` does, without a copy unless it needs escapes.
+fn write_string(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if text
+        .bytes()
+        .any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
+    {
+        return write!(f, "{}", Value::from(text));
+    }
+
+    f.write_str("\"")?;
+    f.write_str(text)?;
+    f.write_str("\"")
 }
 
 pub(crate) fn is_numeric(field: &Field) -> bool {

@@ -14,6 +14,7 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_client::is_invisible;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
 use super::caller::{Caller, Credential, Identity, provider_subject_start, token_subject};
+use super::known_tokens::KnownTokens;
 use crate::config::{ALL_SPACES, Config, Grant, Registration};
 use crate::spaces::Book;
 use crate::store::{now_s, random};
@@ -62,6 +64,7 @@ const PSEUDONYM_BYTES: usize = 6;
 #[derive(Clone, Debug)]
 pub struct Files {
     dir: PathBuf,
+    known_tokens: Arc<KnownTokens>,
 }
 
 /// A program's name and rights.
@@ -144,8 +147,10 @@ impl Files {
             builder.recursive(true).mode(0o700).create(dir.join(name))?;
         }
 
-        let dir = dir.to_owned();
-        Ok(Self { dir })
+        Ok(Self {
+            dir: dir.to_owned(),
+            known_tokens: Arc::default(),
+        })
     }
 
     /// Returns whether a desk has run with this directory, or with the one that it is a backup of.
@@ -529,7 +534,8 @@ impl Files {
 
     /// Returns the program whose token has `secret`, unless that has expired or been removed.
     pub(crate) fn program(&self, secret: &str) -> io::Result<Option<Caller>> {
-        let Some(token) = read::<Token>(&self.path_of(TOKENS, secret))? else {
+        let path = self.path_of(TOKENS, secret);
+        let Some(token) = self.known_tokens.get(&path, read)? else {
             return Ok(None);
         };
         if token.expires_s.is_some_and(|expiry| expiry <= now_s()) {

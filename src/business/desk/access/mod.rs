@@ -6,6 +6,7 @@
 
 pub(crate) mod caller;
 pub(crate) mod files;
+mod known_tokens;
 pub(crate) mod provider;
 pub(crate) mod rights;
 pub(crate) mod rule_inputs;
