@@ -30,13 +30,17 @@ use crate::migrate::create_memberships;
 use crate::mirror::Mirror;
 use crate::problem::Problem;
 use crate::store::Store;
+use crate::writes::log::WriteLog;
 use crate::writes::signed::SignedTransactions;
 use crate::writes::unconfirmed::Unconfirmed;
 
 const STORE_FILE: &str = "state.redb";
+const LOG_DIR: &str = "journal";
 const COPY_FILE: &str = "lists.cache";
 /// The most requests that have a thread while they wait for the members. Further ones queue.
 const THREADS_MAX: usize = 64;
+/// The most writes that are under way, including those whose callers have disconnected.
+const WRITES_MAX: usize = 512;
 /// The most lists that are computed at once. They have threads of their own, so that they work
 /// while the members do not respond.
 const SEARCHES_MAX: usize = 4;
@@ -124,6 +128,7 @@ pub(crate) struct Desk {
     pub(crate) keystore: Keystore,
     pub(crate) files: Files,
     pub(crate) store: Arc<Store>,
+    pub(crate) log: Arc<WriteLog>,
     pub(crate) mirror: Mirror,
     pub(crate) gists: Gists,
     pub(crate) obstacles: Obstacles,
@@ -134,6 +139,7 @@ pub(crate) struct Desk {
     pub(crate) checked_erasures: erasure::Checked,
     locks: Mutex<HashMap<Digest, Weak<Semaphore>>>,
     threads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
     searches: Arc<Semaphore>,
 }
 
@@ -173,7 +179,9 @@ impl Desk {
             Err(error) => return Err(StartError::file(dir.join(STORE_FILE), error)),
         };
 
-        let keystore = with_id_store(keystore, Arc::new(SignedTransactions::new(&store)));
+        let log = WriteLog::open(&dir.join(LOG_DIR), &store).await;
+        let log = Arc::new(log.map_err(|error| StartError::file(dir.join(LOG_DIR), error))?);
+        let keystore = with_id_store(keystore, Arc::new(SignedTransactions::new(&log)));
 
         let created = files.create_pseudonym_key();
         created.map_err(|error| StartError::file(&dir, error))?;
@@ -204,6 +212,7 @@ impl Desk {
             keystore,
             files,
             store,
+            log,
             gists: Gists::default(),
             obstacles: Obstacles::default(),
             scans: Scans::default(),
@@ -213,6 +222,7 @@ impl Desk {
             checked_erasures: erasure::Checked::default(),
             locks: Mutex::default(),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            writes: Arc::new(Semaphore::new(WRITES_MAX)),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
         })
     }
@@ -236,6 +246,24 @@ impl Desk {
             lock
         };
         lock.acquire_owned().await.expect("nothing closes a lock")
+    }
+
+    /// Runs `write` in a task of its own, so that it finishes even if its caller disconnects.
+    pub(crate) async fn spawn_write<T: Send + 'static>(
+        &self,
+        write: impl Future<Output = Result<T, Problem>> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let permit = Arc::clone(&self.writes).acquire_owned().await;
+        let task = tokio::spawn(async move {
+            let _permit = permit;
+            write.await
+        });
+        task.await.map_err(Problem::internal)?
+    }
+
+    /// Returns whether the desk cannot save what it must remember.
+    pub(crate) fn has_disk_failed(&self) -> bool {
+        self.store.has_failed() || self.log.has_failed()
     }
 
     /// Runs `work` on a thread of its own, because it computes for long or cannot move between

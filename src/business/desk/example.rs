@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::access::caller::Caller;
 use crate::access::files::{Membership, link_subject};
+use crate::actions::premises::Premises;
 use crate::api::Change;
 use crate::config::{CONFIG_FILE, STARTER};
 use crate::desk::Desk;
@@ -209,7 +210,10 @@ impl<'a> Clerk<'a> {
     async fn write(&self, changes: Vec<Value>) -> Result<(), Problem> {
         let body = Value::from(changes).to_string();
         let changes: Vec<Change> = serde_json::from_str(&body).map_err(Problem::internal)?;
-        let written = self.desk.write(&self.caller, self.ticket(&body)?, &changes);
+        let ticket = self.ticket(&body)?;
+        let written = self
+            .desk
+            .write(&self.caller, ticket, &changes, Premises::default());
         Box::pin(written).await.map(drop)
     }
 
@@ -221,9 +225,12 @@ impl<'a> Clerk<'a> {
     ) -> Result<Digest, Problem> {
         let body = json!({"changes": changes, "parties": [to.desk.company], "title": title});
         let request = serde_json::from_str(&body.to_string()).map_err(Problem::internal)?;
-        let proposed = self
-            .desk
-            .propose(&self.caller, self.ticket(title)?, request);
+        let proposed = self.desk.propose(
+            &self.caller,
+            self.ticket(title)?,
+            request,
+            Premises::default(),
+        );
         Ok(Box::pin(proposed).await?.id)
     }
 

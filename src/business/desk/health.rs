@@ -250,7 +250,7 @@ impl Health {
             (WRITES, desk.unconfirmed.age() > PATIENCE),
             (KEY, !readings.has_name),
             (MEMORY, is_cut),
-            (DISK, desk.store.has_failed()),
+            (DISK, desk.has_disk_failed()),
             (SETTINGS, unknown_name(&desk.config, &book).is_some()),
             (READER, !readings.is_reader),
             (PARTNER, !readings.unknown_partners.is_empty()),

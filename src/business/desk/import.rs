@@ -30,8 +30,8 @@ use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, short_key, text_of};
-use crate::store::{now_s, random};
-use crate::writes::journal::{Attempt, Failure};
+use crate::store::random;
+use crate::writes::journal::Failure;
 use crate::writes::plan::only;
 
 pub(crate) const FILE_BYTES_MAX: usize = 8 << 20;
@@ -223,7 +223,7 @@ impl Desk {
             if is_written && (previewed == digest || is_repeated) {
                 self.write_batches(batches, previewed, caller, &book)
                     .await?;
-            } else if self.is_signed(batch_id(previewed, caller, 0), true).await? {
+            } else if self.is_signed(batch_id(previewed, caller, 0)).await? {
                 return Err(Code::OutcomeUnknown.because(
                     "an earlier attempt may have imported some or all of the rows, so preview the \
                      file again",
@@ -400,21 +400,16 @@ impl Desk {
             };
 
             let id = batch_id(previewed, caller, index);
-            let attempt = Attempt {
-                id,
-                begun_s: now_s(),
-                is_repeated: false,
-            };
 
             self.confirm(caller).map_err(stopped)?;
             match self
-                .sign_write(batch, &caller.identity.person, attempt, book)
+                .sign_write(batch, &caller.identity.person, id, book)
                 .await
             {
                 Ok(_) => {}
                 Err(Failure::Verdict(problem)) => return Err(stopped(problem)),
                 Err(Failure::Local(problem)) => {
-                    return Err(stopped(self.unless_attempted(id, false, problem).await));
+                    return Err(stopped(self.unless_attempted(id, problem).await));
                 }
             }
             written += batch.transaction.changes.len();

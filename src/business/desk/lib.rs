@@ -11,7 +11,9 @@
 //!   `Caller::view`. Tested by `rights_bound_all_that_a_caller_reads_tries_and_signs`.
 //! - A request with an idempotency key takes effect at most once. Enforced by `once`.
 //!   Tested by `a_write_takes_effect_once_through_repetitions_and_crashes`.
-//! - No file has a decrypted key or value. Enforced by `Store`, which encrypts all that it saves.
+//! - A task is done once, even by two desks. Enforced by `Premises`. Tested by
+//!   `two_desks_do_a_task_once`.
+//! - No file has a decrypted key or value. Enforced by `Store`, which encrypts all that is saved.
 //!   Tested by `two_companies_hand_over_with_a_private_price_and_a_document`.
 //!
 //! Only the command line uses this crate, so nothing here is public API.

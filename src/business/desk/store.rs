@@ -3,7 +3,8 @@
 //!
 //! Every value is encrypted with a key that derives from the desk's signing key, so the file is as
 //! well protected as that key, which may be in an HSM. One thread commits the changes of all
-//! waiting requests together, so that they share the wait for the disk.
+//! waiting requests together, so that they share the wait for the disk. A commit is still too
+//! expensive for each batch of writes, so their items arrive in bulk from `writes::log`.
 //!
 //! An item is removed only when it has expired by both the desk's clock and the ledger's, so that a
 //! wrong clock cannot make the desk forget a write.
@@ -13,8 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use bytes::Bytes;
 use consortium_crypto::{Digest, SecretKey, sha256};
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -31,8 +33,6 @@ const EXPIRIES: TableDefinition<&[u8], ()> = TableDefinition::new("expiries");
 
 /// The most changes that wait for the next commit. Further requests wait for room.
 const QUEUE_MAX: usize = 4096;
-/// How long a busy store waits for further changes. A commit costs far more than a change in it.
-const GATHER: Duration = Duration::from_millis(2);
 const CACHE_BYTES: usize = 16 << 20;
 /// How many expired items a commit removes, besides one for each of its changes.
 const SWEPT_ITEMS: usize = 64;
@@ -53,6 +53,8 @@ pub(crate) enum Shelf {
     // 8 and 9 are reserved, because existing files can have items there.
     Signed = 20,
     Saved = 21,
+    /// It has one item, the id of the log that belongs to this store.
+    Log = 22,
     Mail = 40,
 }
 
@@ -64,11 +66,13 @@ pub(crate) enum Found<T> {
     Value(T),
 }
 
+/// An item's shelf, followed by its id.
+pub(crate) type Key = [u8; 33];
+
+/// Changes that are committed together.
 struct Edit {
-    key: Vec<u8>,
-    /// `None` removes the item.
-    stored: Option<Vec<u8>>,
-    needs_sync: bool,
+    /// The encoded values. `None` removes an item.
+    items: Vec<(Key, Option<Bytes>)>,
     done: oneshot::Sender<Result<(), String>>,
 }
 
@@ -156,17 +160,6 @@ impl Store {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Finds an item even if it has expired by the desk's clock, as long as it is stored.
-    pub(crate) fn find_unswept<T: DeserializeOwned>(
-        &self,
-        shelf: Shelf,
-        id: &Digest,
-    ) -> Result<Found<T>, Problem> {
-        let key = key_of(shelf, id);
-        let stored = self.read(&key).map_err(Problem::internal)?;
-        Ok(stored.map_or(Found::Nothing, |stored| self.decrypt(&key, &stored)))
-    }
-
     /// Returns an item whose loss is harmless, unless it has expired.
     pub(crate) fn get<T: DeserializeOwned>(
         &self,
@@ -181,9 +174,10 @@ impl Store {
         })
     }
 
-    fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, redb::Error> {
+    /// Returns the encoded value of an item, even if that has expired by the desk's clock.
+    pub(crate) fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, redb::Error> {
         let items = self.database.begin_read()?.open_table(ITEMS)?;
-        Ok(items.get(key)?.map(|stored| stored.value().to_vec()))
+        Ok(items.get(&key[..])?.map(|stored| stored.value().to_vec()))
     }
 
     /// Returns the items that have not expired, with their ids.
@@ -217,43 +211,17 @@ impl Store {
     ) -> Result<(), Problem> {
         let key = key_of(shelf, id);
         let stored = self.encode(&key, value, lifetime);
-        self.edit(key, Some(stored), true).await
-    }
-
-    /// Like [`Store::put`], but `value` becomes durable only with the next change that is synced.
-    pub(crate) async fn put_unsynced(
-        &self,
-        shelf: Shelf,
-        id: &Digest,
-        value: &impl Serialize,
-        lifetime: Duration,
-    ) -> Result<(), Problem> {
-        let key = key_of(shelf, id);
-        let stored = self.encode(&key, value, lifetime);
-        self.edit(key, Some(stored), false).await
+        self.edit(vec![(key, Some(stored.into()))]).await
     }
 
     pub(crate) async fn remove(&self, shelf: Shelf, id: &Digest) -> Result<(), Problem> {
-        self.edit(key_of(shelf, id), None, true).await
+        self.edit(vec![(key_of(shelf, id), None)]).await
     }
 
-    async fn edit(
-        &self,
-        key: Vec<u8>,
-        stored: Option<Vec<u8>>,
-        needs_sync: bool,
-    ) -> Result<(), Problem> {
+    /// Stores or removes encoded `items`, and waits until that is durable.
+    pub(crate) async fn edit(&self, items: Vec<(Key, Option<Bytes>)>) -> Result<(), Problem> {
         let (done, outcome) = oneshot::channel();
-        let stopped = || Code::Unavailable.because("the desk is stopping");
-        let sent = self
-            .edits
-            .send(Edit {
-                key,
-                stored,
-                needs_sync,
-                done,
-            })
-            .await;
+        let sent = self.edits.send(Edit { items, done }).await;
         sent.map_err(|_| stopped())?;
 
         let committed = outcome.await.map_err(|_| stopped())?;
@@ -280,7 +248,8 @@ impl Store {
         self.decrypt(key, stored)
     }
 
-    fn decrypt<T: DeserializeOwned>(&self, key: &[u8], stored: &[u8]) -> Found<T> {
+    /// Like [`Store::decode`], but ignores the expiry.
+    pub(crate) fn decrypt<T: DeserializeOwned>(&self, key: &[u8], stored: &[u8]) -> Found<T> {
         let open = || {
             let (expiry, rest) = stored.split_first_chunk::<8>()?;
             let (salt, body) = rest.split_first_chunk()?;
@@ -301,10 +270,6 @@ impl Store {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the pause lets changes accumulate, and is too short to delay shutdown"
-)]
 fn keep_committing(
     database: &Database,
     mut queue: mpsc::Receiver<Edit>,
@@ -312,14 +277,7 @@ fn keep_committing(
     ledger_time_s: &AtomicU64,
 ) {
     let mut edits = Vec::new();
-    let mut was_shared = false;
     while queue.blocking_recv_many(&mut edits, QUEUE_MAX) > 0 {
-        if was_shared {
-            std::thread::sleep(GATHER);
-            edits.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(QUEUE_MAX));
-        }
-        was_shared = edits.len() > 1;
-
         let swept_until_s = now_s().min(ledger_time_s.load(Ordering::Relaxed));
         let outcome = commit(database, &edits, swept_until_s).map_err(|error| error.to_string());
         has_failed.store(outcome.is_err(), Ordering::Relaxed);
@@ -330,16 +288,14 @@ fn keep_committing(
 }
 
 fn commit(database: &Database, edits: &[Edit], swept_until_s: u64) -> Result<(), redb::Error> {
-    let mut transaction = database.begin_write()?;
-    if !edits.is_empty() && edits.iter().all(|edit| !edit.needs_sync) {
-        transaction.set_durability(Durability::None)?;
-    }
-
+    let transaction = database.begin_write()?;
     let mut items = transaction.open_table(ITEMS)?;
     let mut expiries = transaction.open_table(EXPIRIES)?;
     let expiry_key = |stored: &[u8], key: &[u8]| [&expiry_of(stored).to_be_bytes(), key].concat();
 
-    for Edit { key, stored, .. } in edits {
+    let mut changes_count = 0;
+    for (key, stored) in edits.iter().flat_map(|edit| &edit.items) {
+        changes_count += 1;
         let old = match stored {
             Some(stored) => items.insert(&key[..], &stored[..])?,
             None => items.remove(&key[..])?,
@@ -354,7 +310,7 @@ fn commit(database: &Database, edits: &[Edit], swept_until_s: u64) -> Result<(),
 
     let until = swept_until_s.to_be_bytes();
     let expired = expiries.extract_if(..&until[..], |_, ()| true)?;
-    for row in expired.take(SWEPT_ITEMS + edits.len()) {
+    for row in expired.take(SWEPT_ITEMS + changes_count) {
         items.remove(&row?.0.value()[until.len()..])?;
     }
 
@@ -362,8 +318,14 @@ fn commit(database: &Database, edits: &[Edit], swept_until_s: u64) -> Result<(),
     Ok(transaction.commit()?)
 }
 
-fn key_of(shelf: Shelf, id: &Digest) -> Vec<u8> {
-    [&[shelf as u8][..], id.as_bytes()].concat()
+pub(crate) fn key_of(shelf: Shelf, id: &Digest) -> Key {
+    let mut key: Key = [shelf as u8; _];
+    key[1..].copy_from_slice(id.as_bytes());
+    key
+}
+
+pub(crate) fn stopped() -> Problem {
+    Code::Unavailable.because("the desk is stopping")
 }
 
 fn expiry_of(stored: &[u8]) -> u64 {

@@ -285,7 +285,8 @@ pub fn with_id_store(keystore: Keystore, store: Arc<dyn IdStore>) -> Keystore {
     }
 }
 
-fn name_in_store(chain: &Digest, client: &PublicKey, id: &str) -> Digest {
+/// Returns the name under which an [`IdStore`] gets the transaction with `id`.
+pub fn name_in_store(chain: &Digest, client: &PublicKey, id: &str) -> Digest {
     sha256(&[chain.as_bytes(), id_digest(client, id).as_bytes()])
 }
 

@@ -16,6 +16,7 @@ mod restart;
 mod rights;
 mod routes;
 mod sign_in;
+mod tasks;
 mod two_people;
 mod world;
 mod write_requests;

@@ -1,8 +1,8 @@
 //! A request with an idempotency key takes effect once.
 
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 
+use consortium_client::dated_id;
 use consortium_testing::tiered;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -136,6 +136,13 @@ async fn a_write_takes_effect_once_through_repetitions_and_crashes() {
         problem(erp.with("idempotency-key", "").post(path, body).await),
         "invalid"
     );
+    let late = erp.with("idempotency-key", "since:1000000000:pack");
+    assert_eq!(
+        problem(late.write(&[pack("late")]).await),
+        "outcome_unknown"
+    );
+    let timely = erp.with("idempotency-key", &dated_id("pack"));
+    timely.write(&[pack("late")]).await.unwrap();
     let conditional = erp.with("if-match", "1");
     assert_eq!(problem(conditional.post(path, body).await), "invalid");
 
@@ -157,18 +164,7 @@ async fn a_write_takes_effect_once_through_repetitions_and_crashes() {
 }
 
 async fn two_desks_agree(world: &World, first: &Desk<'_>, erp: &Caller, round: usize) {
-    let home = world.place.path("second/home");
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&home)
-        .unwrap();
-    fs::copy(
-        world.place.path("alice/home/desk.key"),
-        home.join("desk.key"),
-    )
-    .unwrap();
-    let second = world.desk("second", "");
+    let second = world.second_desk();
     let twin = second.program("erp --write * --approve *");
 
     let mut requests = requests(round);

@@ -1,6 +1,7 @@
 //! A ledger with the tests' rulebook, the desks of its companies, and their callers.
 
 use std::fs::{self, File};
+use std::os::unix::fs::DirBuilderExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consortium_testing::until_async;
@@ -120,6 +121,16 @@ impl World {
         };
         desk.restart();
         desk
+    }
+
+    /// Starts another desk with the key of Alice's.
+    pub(super) fn second_desk(&self) -> Desk<'_> {
+        let home = self.place.path("second/home");
+        let mut builder = fs::DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(&home).unwrap();
+        let key = self.place.path("alice/home/desk.key");
+        fs::copy(key, home.join("desk.key")).unwrap();
+        self.desk("second", "")
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! An action becomes an ordinary change, which is then written or proposed like any other. `facts`
 //! decides whether it is open on one record, and `scan` finds all open ones in the desk's copy.
+//! `premises` keeps a task from being done twice.
 //!
 //! Invariants:
 //! - The change depends only on the request and the rulebook, so that a repetition signs the same
@@ -10,6 +11,7 @@
 //!   Enforced by `see_action`.
 
 mod facts;
+pub(crate) mod premises;
 pub(crate) mod scan;
 
 use std::collections::BTreeSet;
@@ -21,6 +23,7 @@ use consortium_rulebook::{Action, Availability, Deadline, Space};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use self::premises::Premises;
 use crate::access::caller::Caller;
 use crate::access::rights::{Denial, Right};
 use crate::api::{self, ActionRequest, AgreementState, Change, OpenAction, Performed};
@@ -184,7 +187,7 @@ impl Desk {
         ticket: Ticket,
         call: &Call,
     ) -> Result<Outcome, Problem> {
-        // The actions on one record take turns, so that two people cannot do the same task, and a
+        // The actions on one record take turns, so that a task gets only one draft here, and a
         // repetition cannot choose another way than its first attempt.
         let record = format!("action\0{}\0{}", call.space, call.request.key);
         let _turn = self.lock(sha256(&[record.as_bytes()])).await;
@@ -194,26 +197,60 @@ impl Desk {
         let book = self
             .book_for(|book| prepare(call, caller, book).is_ok())
             .await?;
-        let changes = match prepare(call, caller, &book) {
-            Ok(prepared) => prepared.changes,
+        let Prepared {
+            space,
+            action,
+            changes,
+        } = match prepare(call, caller, &book) {
+            Ok(prepared) => prepared,
             Err(problem) => return self.refuse(ticket, problem).await,
         };
 
-        // The draft of an interrupted attempt already has its parties.
+        // The draft of an interrupted attempt already has its parties and its premises.
         let mut parties = BTreeSet::new();
+        let mut premises = Premises::default();
         if self.draft(&ticket.draft_id())?.is_none() {
-            let tried = Box::pin(self.try_action(caller, call)).await;
-            let Some(problem) = tried.map_or_else(Some, |trial| trial.problem) else {
-                return Box::pin(self.write(caller, ticket, &changes))
-                    .await
-                    .map(Outcome::Written);
+            let key = whole_key(space, &call.request.key);
+            let trial = async {
+                let version = call.request.version;
+                premises = self.premises(action, &key, version, &book).await?;
+                self.try_action(caller, call).await
             };
-            if problem.code != Code::NeedsApproval && problem.place.partners.is_empty() {
-                return self
-                    .refuse_unless_signed(caller, ticket, &changes, problem)
-                    .await;
+            let tried = Box::pin(trial).await;
+            let problem = match tried.map_or_else(Some, |trial| trial.problem) {
+                Some(problem) if problem.code.is_inconclusive() => return Err(problem),
+                problem => problem,
+            };
+
+            // This follows the trial, so that it finds every attempt whose effect the trial saw.
+            let mut signed = Vec::new();
+            if problem.is_some() || !premises.is_empty() {
+                let found = self.signed_conditions(ticket.ledger_id).await?;
+                signed = found.unwrap_or_default();
             }
-            parties.extend(problem.place.partners.into_iter().map(Who::Member));
+            if !signed.is_empty() {
+                premises.repeat(&signed);
+            }
+
+            match problem {
+                Some(problem) if lacks_only_signatures(&problem) => {
+                    parties.extend(problem.place.partners.into_iter().map(Who::Member));
+                }
+                Some(problem) if signed.is_empty() => {
+                    return Err(self.unless_attempted(ticket.ledger_id, problem).await);
+                }
+                // An earlier attempt may itself have caused the problem, and the ledger has its
+                // result.
+                Some(_) | None => {
+                    return match Box::pin(self.write(caller, ticket, &changes, premises)).await {
+                        // Another desk may have proposed the same request.
+                        Err(conflict) if conflict.code == Code::KeyReused && problem.is_some() => {
+                            Err(outcome_unknown())
+                        }
+                        written => written.map(Outcome::Written),
+                    };
+                }
+            }
         }
 
         // All members can read a title, so the action's label could give away a private value.
@@ -223,28 +260,14 @@ impl Desk {
             title: None,
             lifetime_s: None,
         };
-        Box::pin(self.propose(caller, ticket, proposal))
+        Box::pin(self.propose(caller, ticket, proposal, premises))
             .await
             .map(Outcome::Proposed)
     }
+}
 
-    /// An earlier attempt may itself have caused `problem`, and then the ledger has its result.
-    async fn refuse_unless_signed(
-        &self,
-        caller: &Caller,
-        ticket: Ticket,
-        changes: &[Change],
-        problem: Problem,
-    ) -> Result<Outcome, Problem> {
-        if problem.code.is_inconclusive() || !self.is_signed(ticket.ledger_id, true).await? {
-            return Err(problem);
-        }
-        match Box::pin(self.write(caller, ticket, changes)).await {
-            // Another desk may have proposed the same request.
-            Err(conflict) if conflict.code == Code::KeyReused => Err(outcome_unknown()),
-            written => written.map(Outcome::Written),
-        }
-    }
+fn lacks_only_signatures(problem: &Problem) -> bool {
+    problem.code == Code::NeedsApproval || !problem.place.partners.is_empty()
 }
 
 fn prepare<'b>(call: &Call, caller: &Caller, book: &'b Book) -> Result<Prepared<'b>, Problem> {

@@ -13,7 +13,7 @@ use consortium_client::entries::{Error, Hidden};
 use consortium_crypto::{Digest, sha256};
 use consortium_records::unstable::is_erasure_count;
 use consortium_records::{
-    Agreement, AgreementState, FieldSet, Operation, Proposal, Stamp, Who, record_of_part,
+    Agreement, AgreementState, Condition, FieldSet, Operation, Proposal, Stamp, Who, record_of_part,
 };
 use consortium_rulebook::Space;
 use futures_util::future::try_join_all;
@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::present::READS_AT_ONCE;
 use crate::access::caller::{Caller, Identity};
 use crate::access::rights::Right;
+use crate::actions::premises::may_be_premise;
 use crate::api::AgreementState as State;
 use crate::desk::Desk;
 use crate::mirror::current::Current;
@@ -429,6 +430,9 @@ impl Desk {
 
     /// Moves a draft that has been decided out of the inbox's way.
     pub(crate) async fn save_draft(&self, draft: &Draft) -> Result<(), Problem> {
+        // The note of the request that has made the draft must not be lost without it.
+        self.log.save(Vec::new()).await?;
+
         let store = &self.store;
         let mut decided = draft.clone();
         match draft.stage {
@@ -508,10 +512,17 @@ fn erasable_fields(space: &Space) -> Vec<String> {
 fn spaces_of(agreement: &Agreement, book: &Book) -> BTreeSet<String> {
     let all = agreement.outline().into_owned();
     let all = all.without_title().without_people();
-    let conditions = all.conditions.iter().map(|(key, _)| key);
-    let conditions = conditions.filter(|key| !is_erasure_count(key));
-    let keys = conditions.chain(all.changes.iter().map(|(key, _)| key));
-
     let name = |key: &Bytes| book.name_for(record_of_part(key).unwrap_or(key)).to_owned();
-    keys.map(name).collect()
+    let changed = BTreeSet::from_iter(all.changes.iter().map(|(key, _)| name(key)));
+
+    // Whoever may approve a task's change needs no further right for what has opened the task.
+    let mut spaces = changed.clone();
+    for (key, condition) in &all.conditions {
+        let is_premise = matches!(condition, Condition::Version(_))
+            && changed.iter().any(|space| may_be_premise(key, space, book));
+        if !is_premise && !is_erasure_count(key) {
+            spaces.insert(name(key));
+        }
+    }
+    spaces
 }

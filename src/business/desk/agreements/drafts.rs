@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::case::{Draft, Stage, may_approve};
 use super::{decided, people_of};
 use crate::access::caller::Caller;
+use crate::actions::premises::Premises;
 use crate::api::{self, AgreementState as State, Decided};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
@@ -35,12 +36,15 @@ impl Desk {
         caller: &Caller,
         ticket: Ticket,
         request: api::Proposal,
+        premises: Premises,
     ) -> Result<Decided, Problem> {
         let book = self
             .book_for(|book| Plan::of(&request.changes, caller, book).is_ok())
             .await?;
         let allowed = async {
-            let terms = self.plan(&request.changes, caller, &book).await?.terms;
+            let mut terms = self.plan(&request.changes, caller, &book).await?.terms;
+            premises.add_to(&mut terms);
+
             // A malformed request must not use up its idempotency key.
             encode_proposal(&request, terms.clone(), &self.company)?;
             Ok(terms)
@@ -139,12 +143,12 @@ impl Desk {
     /// Returns whether `draft` was approved and signed, so that only its result is missing.
     pub(super) async fn is_on_its_way(&self, draft: &Draft) -> Result<bool, Problem> {
         let is_approved = matches!(draft.stage, Stage::Sending { .. });
-        Ok(is_approved && self.is_signed(draft.ledger_id(), true).await?)
+        Ok(is_approved && self.is_signed(draft.ledger_id()).await?)
     }
 
     /// Closes a waiting draft and fails, if another desk has sent its request.
     pub(super) async fn require_unsent(&self, draft: &Draft) -> Result<(), Problem> {
-        if !self.is_signed(draft.ledger_id(), false).await? {
+        if !self.is_signed(draft.ledger_id()).await? {
             return Ok(());
         }
 
@@ -222,22 +226,26 @@ impl Desk {
             id,
             request: id,
             ledger_id: draft.ledger_id(),
+            is_late: false,
         };
         let mut keys = Vec::new();
         let sent = self.once(ticket, async |attempt| {
             if !draft.is_write {
                 self.confirm_approvers(approvers)?;
                 return self
-                    .sign_proposal(&proposal, &people, attempt, book)
+                    .sign_proposal(&proposal, &people, attempt.id, book)
                     .await
                     .map(Some);
             }
 
             let terms = proposed_terms(&proposal);
-            self.heed(self.check_write(&terms, book).await, attempt)
+            self.heed(self.check_records(&terms, book).await, attempt)
                 .await?;
             self.confirm_approvers(approvers)?;
-            keys = self.sign_write(&terms, &people, attempt, book).await?.keys;
+            keys = self
+                .sign_write(&terms, &people, attempt.id, book)
+                .await?
+                .keys;
             Ok(None)
         });
 

@@ -14,7 +14,7 @@ use consortium_business_procedures::terms::{Group, groups_with};
 use consortium_client::entries::HiddenField;
 use consortium_crypto::{Digest, sha256};
 use consortium_documents::Document;
-use consortium_records::unstable::is_erasure_count;
+use consortium_records::unstable::{is_erasure_count, is_total_key};
 use consortium_records::{Agreement, Condition, FieldSet, FieldValue};
 use consortium_rulebook::Space;
 
@@ -276,6 +276,9 @@ fn conditions(agreement: &Agreement) -> Vec<String> {
     let sentence = |(key, condition): (Bytes, Condition)| {
         if is_erasure_count(&key) {
             return "no record is erased after this was proposed".into();
+        }
+        if is_total_key(&key) && matches!(condition, Condition::Version(_)) {
+            return "the totals on which this depends have not changed".into();
         }
 
         let key = text_of(&key);

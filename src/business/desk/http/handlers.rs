@@ -24,6 +24,7 @@ use super::replies::{Answer, Attachment, Metrics};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::actions::Call;
+use crate::actions::premises::Premises;
 use crate::api::{self, Decision, Write};
 use crate::documents::DOCUMENT_BYTES_MAX;
 use crate::import::{FILE_BYTES_MAX, Import};
@@ -374,10 +375,13 @@ pub(super) async fn write(
     let ticket = ticket(&caller, &headers, "write", &body)?;
     let request: Write = parse(&body)?;
 
-    let written = app
-        .desk
-        .on_thread(async move |desk| desk.write(&caller, ticket, &request.changes).await);
-    written.await.map(Json)
+    let desk = Arc::clone(&app.desk);
+    let write = Box::pin(async move {
+        let premises = Premises::default();
+        desk.write(&caller, ticket, &request.changes, premises)
+            .await
+    });
+    app.desk.spawn_write(write).await.map(Json)
 }
 
 pub(super) async fn propose(
@@ -389,9 +393,10 @@ pub(super) async fn propose(
     let body = read_body(body, JSON_BYTES_MAX).await?;
     let ticket = ticket(&caller, &headers, "propose", &body)?;
     let request = parse(&body)?;
-    let proposed = app
-        .desk
-        .on_thread(async move |desk| desk.propose(&caller, ticket, request).await);
+    let proposed = app.desk.on_thread(async move |desk| {
+        let premises = Premises::default();
+        desk.propose(&caller, ticket, request, premises).await
+    });
     proposed.await.map(Json)
 }
 

@@ -123,6 +123,7 @@ impl Server {
             never = self.accept() => never,
             never = self.app.health.keep_probing(&self.app.desk) => never,
             never = self.app.health.keep_reviewing(&self.app.desk) => never,
+            never = self.app.desk.log.keep_moving() => never,
             never = self.app.desk.keep_confirming_writes() => never,
             never = self.app.desk.keep_purging_drafts() => never,
             never = self.app.desk.keep_erasing() => never,

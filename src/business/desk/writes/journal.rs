@@ -4,14 +4,21 @@
 //! attempt at every desk of the company has the same one. The journal adds what the ledger lacks.
 //! It keeps results for longer, and knows when an attempt is too old to be repeated safely.
 //!
+//! A request's note becomes durable together with its signed transaction, and its outcome before
+//! the response. `log` lets all writes of a batch share these two syncs.
+//!
 //! Invariants:
 //! - A refusal reaches the caller only if it is the ledger's verdict on the id, or if every attempt
 //!   that is known to have used the id has failed. Enforced by `Failure` and `unless_attempted`.
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use consortium_client::entries::Error;
+use consortium_client::is_too_late;
 use consortium_crypto::{Digest, sha256};
 use consortium_machine::business_mutants::Bug;
+use consortium_records::Condition;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -20,7 +27,7 @@ use crate::access::caller::Caller;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::{Code, Problem};
-use crate::store::{Found, Shelf, now_s};
+use crate::store::{Found, Key, Shelf, key_of, now_s};
 
 const RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// The ledger remembers a transaction's id for 24 hours. The rest is a margin for the clocks.
@@ -33,6 +40,8 @@ pub(crate) struct Ticket {
     pub(crate) id: Digest,
     pub(crate) request: Digest,
     pub(crate) ledger_id: Digest,
+    /// Whether its key has a date at which the ledger may have forgotten an attempt.
+    pub(crate) is_late: bool,
 }
 
 /// The record of a request's earlier attempts.
@@ -41,7 +50,6 @@ pub(crate) struct Attempt {
     /// The idempotency id for the ledger.
     pub(crate) id: Digest,
     pub(crate) begun_s: u64,
-    pub(crate) is_repeated: bool,
 }
 
 /// The reason why an attempt has not succeeded.
@@ -91,8 +99,13 @@ impl Ticket {
         Ok(Self {
             id,
             ledger_id: id,
+            is_late: is_too_late(key),
             request: sha256(&[route.as_bytes(), b"\0", body]),
         })
+    }
+
+    fn note_key(&self) -> Key {
+        key_of(Shelf::Journal, &self.id)
     }
 
     pub(crate) fn draft_id(&self) -> Digest {
@@ -147,11 +160,8 @@ impl Desk {
         }
         if !is_repeated {
             // The note matters once a transaction is signed, and saving that syncs the note too.
-            let lifetime = self.retention();
-            let saved = self
-                .store
-                .put_unsynced(Shelf::Journal, &ticket.id, &note, lifetime);
-            saved.await?;
+            let item = self.log.item(ticket.note_key(), &note, RETENTION);
+            self.log.defer(item)?;
         }
 
         let id = if Bug::IdFromClock.is_planted() {
@@ -162,12 +172,13 @@ impl Desk {
         let attempt = Attempt {
             id,
             begun_s: note.begun_s,
-            is_repeated,
         };
         let outcome = match Box::pin(work(attempt)).await {
-            Err(Failure::Local(problem)) => {
-                Err(self.unless_attempted(id, is_repeated, problem).await.into())
+            // The same request can give other terms, for example under a later rulebook.
+            Err(failure) if is_repeated && failure.problem().code == Code::KeyReused => {
+                Err(outcome_unknown().into())
             }
+            Err(Failure::Local(problem)) => Err(self.unless_attempted(id, problem).await.into()),
             outcome => outcome,
         };
 
@@ -178,7 +189,7 @@ impl Desk {
             // The key belongs to a request at another desk, which may yet be repeated here, or the
             // request may succeed once the ledger is upgraded.
             Err(problem) if matches!(problem.code, Code::KeyReused | Code::NeedsUpgrade) => {
-                self.store.remove(Shelf::Journal, &ticket.id).await?;
+                self.log.save(vec![(ticket.note_key(), None)]).await?;
                 return outcome;
             }
             Err(problem) => {
@@ -188,7 +199,12 @@ impl Desk {
                 Err(saved)
             }
         });
-        self.save(ticket, &note).await?;
+        let item = self.log.item(ticket.note_key(), &note, RETENTION);
+        self.log.save(vec![item]).await?;
+
+        if outcome.is_ok() {
+            self.discard_signed(id);
+        }
         outcome
     }
 
@@ -217,9 +233,7 @@ impl Desk {
         let _turn = self.lock(ticket.id).await;
         match self.note_of(ticket)? {
             Some(note) => Ok(self.replay(ticket, note).await?),
-            None => Err(self
-                .unless_attempted(ticket.ledger_id, false, problem)
-                .await),
+            None => Err(self.unless_attempted(ticket.ledger_id, problem).await),
         }
     }
 
@@ -232,7 +246,7 @@ impl Desk {
     ) -> Result<(), Problem> {
         if let Err(problem) = &checked
             && !problem.code.is_inconclusive()
-            && self.is_signed(attempt.id, attempt.is_repeated).await?
+            && self.is_signed(attempt.id).await?
         {
             return Ok(());
         }
@@ -241,7 +255,8 @@ impl Desk {
 
     /// Returns the note of an earlier attempt. Fails if the ledger may not recognise it.
     fn note_of(&self, ticket: Ticket) -> Result<Option<Note>, Problem> {
-        let note: Note = match self.store.find_unswept(Shelf::Journal, &ticket.id)? {
+        let note: Note = match self.log.find(&ticket.note_key())? {
+            Found::Nothing if ticket.is_late => return Err(of_late_key()),
             Found::Nothing => return Ok(None),
             Found::Unreadable => return Err(of_former_key()),
             Found::Value(note) => note,
@@ -262,7 +277,7 @@ impl Desk {
 
         // If the attempt seems to lie ahead, the clock was wrong, and its age is unknown.
         let is_remembered = note.has_ledger_id && now_s().abs_diff(note.begun_s) <= LEDGER_MEMORY_S;
-        if note.outcome.is_none() && !is_remembered {
+        if note.outcome.is_none() && (ticket.is_late || !is_remembered) {
             return Err(outcome_unknown());
         }
         Ok(Some(note))
@@ -274,40 +289,41 @@ impl Desk {
             Some(Ok(result)) => Ok(serde_json::from_value(result).map_err(Problem::internal)?),
             Some(Err(problem)) if note.is_verdict => Err(Failure::Verdict(problem)),
             // Another desk may have signed the request since this one refused it.
-            Some(Err(problem)) => Err(self
-                .unless_attempted(ticket.ledger_id, false, problem)
-                .await
-                .into()),
+            Some(Err(problem)) => {
+                let problem = self.unless_attempted(ticket.ledger_id, problem).await;
+                Err(problem.into())
+            }
         }
     }
 
     /// Returns the desk's own refusal, unless an attempt with `id` may have taken effect.
-    pub(crate) async fn unless_attempted(
-        &self,
-        id: Digest,
-        is_repeated: bool,
-        problem: Problem,
-    ) -> Problem {
+    pub(crate) async fn unless_attempted(&self, id: Digest, problem: Problem) -> Problem {
         if problem.code.is_inconclusive() || problem.code == Code::OutcomeUnknown {
             return problem;
         }
-        match self.may_have_effect(id, is_repeated).await {
-            Ok(false) => problem,
-            Ok(true) => outcome_unknown(),
-            Err(unanswered) => unanswered,
+        match Box::pin(self.entries.require_no_effect(&id.to_string())).await {
+            Ok(()) => problem,
+            Err(error) if error.is_in_doubt() => outcome_unknown(),
+            Err(error) => unavailable(error),
         }
     }
 
-    async fn save(&self, ticket: Ticket, note: &Note) -> Result<(), Problem> {
-        self.store
-            .put(Shelf::Journal, &ticket.id, note, self.retention())
-            .await
+    /// Returns the conditions of the transaction with `id`, if a desk of the company has signed it.
+    pub(crate) async fn signed_conditions(
+        &self,
+        id: Digest,
+    ) -> Result<Option<Vec<(Bytes, Condition)>>, Problem> {
+        let found = Box::pin(self.entries.signed_conditions(&id.to_string())).await;
+        found.map_err(unavailable)
     }
 
-    fn retention(&self) -> Duration {
-        // If our clock is behind, the note would otherwise expire when the clock is corrected.
-        RETENTION + self.store.clock_lag()
+    pub(crate) async fn is_signed(&self, id: Digest) -> Result<bool, Problem> {
+        Ok(self.signed_conditions(id).await?.is_some())
     }
+}
+
+fn unavailable(error: Error) -> Problem {
+    Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
 }
 
 pub(crate) fn key_reused() -> Problem {
@@ -319,6 +335,13 @@ pub(crate) fn outcome_unknown() -> Problem {
     Code::OutcomeUnknown.because(
         "an earlier attempt, at this desk or another one, may have taken effect. Check the records \
          and the inbox before you try again",
+    )
+}
+
+fn of_late_key() -> Problem {
+    Code::OutcomeUnknown.because(
+        "the date in this idempotency key is too far from now to recognise an earlier attempt. \
+         Check the records and the inbox, and if the change is missing, send it with a new key",
     )
 }
 

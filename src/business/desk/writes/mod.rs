@@ -2,6 +2,7 @@
 
 pub(crate) mod derived;
 pub(crate) mod journal;
+pub(crate) mod log;
 pub(crate) mod plan;
 pub(crate) mod rejection;
 pub(crate) mod signed;
@@ -9,15 +10,14 @@ mod signing;
 pub(crate) mod trial;
 pub(crate) mod unconfirmed;
 
-use consortium_client::unstable::{assume_new_id, plan_for_id, read_ahead};
-use consortium_records::{Condition, Update};
-use consortium_rulebook::Space;
+use consortium_records::Update;
 
 use self::derived::final_key;
 use self::journal::{Failure, Ticket};
-use self::plan::{Plan, signed_by};
+use self::plan::Plan;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
+use crate::actions::premises::Premises;
 use crate::api::{Change, Trial, Written};
 use crate::desk::Desk;
 use crate::json::Json;
@@ -88,6 +88,7 @@ impl Desk {
         caller: &Caller,
         ticket: Ticket,
         changes: &[Change],
+        premises: Premises,
     ) -> Result<Written, Problem> {
         let book = self
             .book_for(|book| Plan::of(changes, caller, book).is_ok())
@@ -96,6 +97,7 @@ impl Desk {
             let mut plan = self.plan(changes, caller, &book).await?;
             plan.terms = self.with_filled_amounts(plan.terms, &book).await?;
             self.require_one_person(&plan.terms, caller, &book).await?;
+            premises.add_to(&mut plan.terms);
             Ok(plan)
         };
         let Plan {
@@ -109,22 +111,12 @@ impl Desk {
         };
 
         let written = self.once(ticket, |attempt| async move {
-            let id = attempt.id.to_string();
-            let is_ruled_out = !attempt.is_repeated && dry_run_detects_repeat(&terms, &book);
-            read_ahead(&self.entries, &terms, (!is_ruled_out).then_some(&id));
-            plan_for_id(&id).await;
-
-            // The client repeats no dry run of exactly the terms that it signs.
-            let person = &caller.identity.person;
-            let named = signed_by(terms.clone(), person)?;
-            let checked = self.check_write(&named, &book).await;
-            if is_ruled_out && checked.is_ok() {
-                assume_new_id(&id).await;
-            }
+            let checked = self.check_records(&terms, &book).await;
             self.heed(checked, attempt).await?;
 
             self.confirm(caller)?;
-            match self.sign_write(&terms, person, attempt, &book).await {
+            let person = &caller.identity.person;
+            match self.sign_write(&terms, person, attempt.id, &book).await {
                 Ok(written) => {
                     let keys = keys
                         .iter()
@@ -134,28 +126,15 @@ impl Desk {
                         keys: keys.map(|key| book.short_key(key)).collect(),
                     })
                 }
-                Err(failure) => Err(self.explain(failure, &terms, &book).await),
+                Err(failure) => Err(Box::pin(self.explain(failure, &terms, &book)).await),
             }
         });
-
-        // The dry run and the write share their reads.
-        Ok(self.client.preparing(true, Box::pin(written)).await?)
-    }
-
-    /// Makes the checks that must not be left to the ledger.
-    pub(crate) async fn check_write(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
-        self.check_records(terms, book).await?;
-
-        // The parties could decrypt a rejected write, even one that needed their approval.
-        let changes = &terms.outline().changes;
-        if changes.iter().any(|(key, _)| is_private(key, book)) {
-            Box::pin(self.try_alone(terms, book)).await?;
-        }
-        Ok(())
+        Ok(written.await?)
     }
 
     /// Describes a failed write. For a broken rule, a dry run finds the record and the partners.
     async fn explain(&self, mut failure: Failure, terms: &Update, book: &Book) -> Failure {
+        let is_local = matches!(failure, Failure::Local(_));
         let (Failure::Verdict(problem) | Failure::Local(problem)) = &mut failure;
         if problem.code == Code::Rejected && Box::pin(self.client.seems_revoked()).await {
             let message = "the desk's key was revoked or replaced, so its operator must restart it \
@@ -165,29 +144,10 @@ impl Desk {
 
         if problem.code == Code::Rule
             && let Err(detailed) = Box::pin(self.try_alone(terms, book)).await
-            && detailed.code == Code::Rule
+            && (detailed.code == Code::Rule || is_local && !detailed.code.is_inconclusive())
         {
             *problem = detailed;
         }
         failure
     }
-}
-
-fn is_private(key: &[u8], book: &Book) -> bool {
-    book.space_of(key).is_some_and(Space::has_private_fields)
-}
-
-/// Returns whether [`Desk::check_write`] fails for `terms` once they have taken effect. It does if
-/// they name the version of a private record, because writing it raises that version.
-fn dry_run_detects_repeat(terms: &Update, book: &Book) -> bool {
-    let outline = terms.outline();
-    let is_written = |key: &[u8]| {
-        let mut changes = outline.changes.iter();
-        changes.any(|(changed, value)| changed == key && value.is_some())
-    };
-
-    let mut conditions = terms.transaction.conditions.iter();
-    conditions.any(|(key, condition)| {
-        matches!(condition, Condition::Version(_)) && is_private(key, book) && is_written(key)
-    })
 }

@@ -86,6 +86,11 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             Some(outcome) => of_outcome(outcome, terms, None, book),
             None => Code::Rejected.because("the ledger has rejected the write"),
         },
+        Error::WouldBeRejected { tried, .. } => {
+            let failed = tried.failed.as_ref();
+            let key = failed.and_then(|failed| failed.encoding.read(&failed.key));
+            of_outcome(&tried.result, terms, key.as_deref(), book)
+        }
         Error::Record {
             key,
             field,

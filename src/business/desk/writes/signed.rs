@@ -1,4 +1,4 @@
-//! Saves the desk's signed transactions in its store, where concurrent writes share their commits.
+//! Saves the transactions that the client has signed in the desk's log, before they are sent.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -6,20 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_client::Kept;
-use consortium_client::unstable::IdStore;
+use consortium_client::unstable::{IdStore, name_in_store};
 use consortium_crypto::Digest;
 use futures_util::future::BoxFuture;
 
-use crate::store::{Found, Shelf, Store};
+use super::log::WriteLog;
+use crate::desk::Desk;
+use crate::store::{Found, Shelf, key_of};
 
 /// The journal repeats no attempt that is older than the ledger's memory of its id.
 const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
-pub(crate) struct SignedTransactions(AssertUnwindSafe<Arc<Store>>);
+pub(crate) struct SignedTransactions(AssertUnwindSafe<Arc<WriteLog>>);
 
 impl SignedTransactions {
-    pub(crate) fn new(store: &Arc<Store>) -> Self {
-        Self(AssertUnwindSafe(Arc::clone(store)))
+    pub(crate) fn new(log: &Arc<WriteLog>) -> Self {
+        Self(AssertUnwindSafe(Arc::clone(log)))
     }
 }
 
@@ -31,7 +33,7 @@ impl fmt::Debug for SignedTransactions {
 
 impl IdStore for SignedTransactions {
     fn get(&self, name: &Digest) -> Result<Option<Kept>, String> {
-        match self.0.find_unswept(Shelf::Signed, name) {
+        match self.0.find(&key_of(Shelf::Signed, name)) {
             Ok(Found::Value(kept)) => Ok(Some(kept)),
             Ok(Found::Nothing) => Ok(None),
             Ok(Found::Unreadable) => Err("a saved transaction is damaged".into()),
@@ -39,11 +41,20 @@ impl IdStore for SignedTransactions {
         }
     }
 
-    fn put<'a>(&'a self, name: &'a Digest, kept: &'a Kept) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async move {
-            let lifetime = LIFETIME + self.0.clock_lag();
-            let saved = self.0.put(Shelf::Signed, name, kept, lifetime).await;
-            saved.map_err(|problem| problem.message)
-        })
+    fn put_all<'a>(&'a self, batch: &'a [(Digest, Kept)]) -> BoxFuture<'a, Result<(), String>> {
+        let log: &WriteLog = &self.0;
+        let mut items = Vec::new();
+        for (name, kept) in batch {
+            items.push(log.item(key_of(Shelf::Signed, name), kept, LIFETIME));
+        }
+        Box::pin(async move { log.save(items).await.map_err(|problem| problem.message) })
+    }
+}
+
+impl Desk {
+    /// Gives up the signed transaction with `id`, once the journal answers its repetitions.
+    pub(super) fn discard_signed(&self, id: Digest) {
+        let name = name_in_store(&self.chain, &self.client.public(), &id.to_string());
+        self.log.discard(&key_of(Shelf::Signed, &name));
     }
 }

@@ -139,23 +139,13 @@ impl Desk {
         parties: &BTreeSet<Who>,
         book: &Book,
     ) -> Result<(), Problem> {
-        let explain = |error| rejection::of_error(error, terms, book);
-        let mut public = terms.clone();
-        if !terms.sets.is_empty() {
-            let merged = self.entries.without_secret_sets(public, None);
-            public = Box::pin(merged).await.map_err(explain)?;
-        }
-
         let operation = encode(&if parties.is_empty() {
-            write_of(public)
+            write_of(terms.clone())
         } else {
-            Operation::Propose(proposal_of(public, parties.clone(), TRIAL_SECONDS))
+            Operation::Propose(proposal_of(terms.clone(), parties.clone(), TRIAL_SECONDS))
         })?;
-        let tried = self
-            .entries
-            .dry_run(operation.clone())
-            .await
-            .map_err(explain)?;
+        let tried = Box::pin(self.entries.dry_run(operation.clone())).await;
+        let tried = tried.map_err(|error| rejection::of_error(error, terms, book))?;
         if tried.result.code == 0 {
             return Ok(());
         }

@@ -58,6 +58,7 @@ rules.'the bills stay within the order' = 'billed <= limit'
 rules.'the costs stay within the order' = 'costs <= budget'
 actions.bill = { by = ['payer', 'payee'], when = 'billed < 50', creates = 'bills', \
     asks = ['gross', 'cost'] }
+actions.extra = { by = ['payer', 'payee'], creates = 'bills', asks = ['gross', 'cost'] }
 totals.fees = { sum = 'fees.amount' }
 totals.billed = { sum = 'bills.net', where = { status = 'due' } }
 totals.costs = { sum = 'bills.cost', where = { status = 'due' } }
@@ -169,7 +170,7 @@ impl Bills {
     pub(crate) fn tasks(&self) -> Vec<(String, Option<i64>)> {
         let due = self.changeable().filter(|(_, bill)| bill.is_due);
         let mut tasks = Vec::from_iter(due.map(|(key, bill)| (key.clone(), Some(bill.gross))));
-        if self.recount("billed") < BILLABLE_CENTS {
+        if self.is_billable() {
             tasks.push((ORDER.into(), None));
         }
         tasks
@@ -243,11 +244,26 @@ impl Bills {
         amounts.sum()
     }
 
-    /// Returns whether a new bill of `gross` cents stays within both limits.
-    pub(crate) fn has_room_for(&self, gross: i64) -> bool {
+    /// Returns whether new bills with these gross `amounts` stay within both limits together.
+    pub(crate) fn has_room_for(&self, amounts: &[i64]) -> bool {
         let budget = self.budget_cents.unwrap_or(LIMIT_CENTS);
-        self.recount("billed") + gross - retention(gross) <= LIMIT_CENTS
-            && self.recount("costs") + GROSS_AND_COST_CENTS - gross <= budget
+        let nets = amounts.iter().map(|gross| gross - retention(*gross));
+        let costs = amounts.iter().map(|gross| GROSS_AND_COST_CENTS - gross);
+        self.recount("billed") + nets.sum::<i64>() <= LIMIT_CENTS
+            && self.recount("costs") + costs.sum::<i64>() <= budget
+    }
+
+    /// Returns whether the task `bill` is open.
+    pub(crate) fn is_billable(&self) -> bool {
+        self.recount("billed") < BILLABLE_CENTS
+    }
+
+    /// Returns whether those of the gross `amounts` that have just been written can all have found
+    /// the task open, in some order.
+    pub(crate) fn was_billable_before_each(&self, amounts: &[i64]) -> bool {
+        let written = amounts.iter().filter(|gross| self.count_of(**gross) > 0);
+        let largest_net = written.map(|gross| gross - retention(*gross)).max();
+        largest_net.is_none_or(|net| self.recount("billed") - net < BILLABLE_CENTS)
     }
 
     /// Returns the gross amounts and the costs that an export of all bills must contain.

@@ -262,9 +262,8 @@ impl Plan {
                 step.arguments
                     .flags
                     .extend(dice.maybe(40, &[Flag::Together]));
-            } else {
-                step.arguments.via = dice.maybe(50, &[Via::Desk]);
             }
+            step.arguments.via = dice.maybe(50, &[Via::Desk]);
             self.steps.insert(index, step);
         }
     }

@@ -352,7 +352,7 @@ words! {
         Preview = "preview",
         /// A put through a desk or the library writes all records of its space at once, each with a
         /// request of its own. Only saved plans have this flag for a put. A bill is written at the
-        /// same time as one of alice and one of bob.
+        /// same time as one of alice and one of bob, or else by the desks of both.
         Together = "together",
         /// Values have text that programs tend to normalise or escape.
         Unicode = "unicode",

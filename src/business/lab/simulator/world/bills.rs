@@ -62,9 +62,7 @@ impl World {
         let outcomes = Vec::from_iter(join_all(writes).await.into_iter().map(outcome_of));
 
         // Bills that are written together compete, and a hidden one may lack its own reader.
-        if step.kind == Kind::Bill
-            && amounts.len() == 1
-            && self.model.bills.has_room_for(amounts[0])
+        if step.kind == Kind::Bill && amounts.len() == 1 && self.model.bills.has_room_for(&amounts)
         {
             self.require_success_of_party(step, &outcomes[0]);
         }
@@ -80,7 +78,7 @@ impl World {
     }
 
     /// Requires that a valid write to the bills has succeeded, if a party has made it.
-    fn require_success_of_party(&mut self, step: &Step, outcome: &Outcome) {
+    pub(super) fn require_success_of_party(&mut self, step: &Step, outcome: &Outcome) {
         let is_party = matches!(step.company, Company::Alice | Company::Bob);
         let is_healthy =
             self.are_keys_settled() && !self.model.has_happened(ORDER, Fact::DataRemoved);
@@ -97,7 +95,7 @@ impl World {
             .report(Symptom::ValidRefused, ORDER, &origin, &detail);
     }
 
-    fn check_bill_once(&mut self, gross: i64, outcome: &Outcome) {
+    pub(super) fn check_bill_once(&mut self, gross: i64, outcome: &Outcome) {
         let symptom = match (self.model.bills.count_of(gross), outcome) {
             (2.., _) => Symptom::ExecutedTwice,
             (0, Outcome::Done) => Symptom::AcknowledgedInVain,

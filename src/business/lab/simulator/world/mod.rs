@@ -25,6 +25,7 @@ mod requests;
 mod safeguards;
 mod stalls;
 mod sums;
+mod tasks;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +45,7 @@ use self::requests::Request;
 use crate::findings::{Finding, Symptom};
 use crate::machines::process::Output;
 use crate::model::{Model, Rulebook};
-use crate::plan::{Company, Flag, Kind, Plan, Step};
+use crate::plan::{Company, Flag, Kind, Plan, Step, Via};
 use crate::{Result, exceptions};
 
 /// The errors after which `docs/use/clients.md` tells a writer to check the history.
@@ -247,6 +248,7 @@ impl World {
             Kind::RollBack => self.roll_back(step.company, step.program()).await?,
             Kind::Stall => self.stall(step).await?,
             Kind::Audit => self.audit().await?,
+            Kind::Bill if step.arguments.via == Some(Via::Desk) => self.bill_at_desks(step).await?,
             Kind::Bill => self.bill(step).await?,
             Kind::PayBill => self.pay_bill(step).await?,
             Kind::ProposeBill => self.propose_bill(step).await?,
