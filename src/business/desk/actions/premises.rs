@@ -1,8 +1,8 @@
 //! Makes a task's write conditional on what has opened the task, so that two desks do it once.
 //!
 //! The ledger does not enforce `when`. The write therefore requires the versions of the records and
-//! totals that the task depends on. Whoever does the task first changes one of them, and the ledger
-//! then rejects the other write, or the last acceptance if that is an agreement.
+//! totals that the task depends on. The first write changes one of them, and the ledger then
+//! rejects the other write, or the last acceptance if that is an agreement.
 //!
 //! The keys follow from the rulebook and from references, which are public. They do not depend on
 //! the branches that `when` takes, because those could reveal a private value.
@@ -103,8 +103,10 @@ impl Desk {
     ) -> Result<Option<Bytes>, Problem> {
         let mut key = start.clone();
         for name in &premise.references {
-            let (Some(space), Some(entry)) = (book.space_of(&key), self.read_existing(&key).await?)
-            else {
+            let Some(space) = book.space_of(&key) else {
+                return Ok(None);
+            };
+            let Some(entry) = self.read_existing(&key).await? else {
                 return Ok(None);
             };
             let Some(next) = referred_key(&Row::of(entry, space), name, space, book) else {

@@ -5,14 +5,15 @@
 //! arrived, and are kept in memory. Whenever the log begins a new file, they move to the store
 //! together, and the earlier files are deleted. A start reads the remaining files again.
 //!
-//! Most signed transactions never reach the store, because their writes have finished by then.
+//! All items are encrypted. Most signed transactions never reach the store, because
+//! their writes have finished by then.
 //!
 //! Invariants:
 //! - A file is deleted only after the store has its items. Enforced by `move_to_store`. Tested by
 //!   `saved_items_survive_a_crash_at_every_step`.
 //! - Items become durable in the order in which they were added. Enforced by `submit`.
-//! - The log has only items that the store has encrypted, and a running desk keeps no file for much
-//!   longer than [`MOVE_INTERVAL`], so nothing outlasts its lifetime here.
+//! - A running desk keeps no file for much longer than [`MOVE_INTERVAL`], so no item outlasts its
+//!   lifetime here. Enforced by `keep_moving`.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -56,7 +57,7 @@ pub(crate) struct WriteLog {
     shared: Arc<Shared>,
 }
 
-/// What the log's thread shares with the requests.
+/// The state that the log's thread shares with the requests.
 struct Shared {
     recent: Mutex<Recent>,
     has_new_file: Notify,
