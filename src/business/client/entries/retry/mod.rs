@@ -86,7 +86,8 @@ impl Entries {
             return Next::Answer(Err(error));
         }
 
-        match self.resolve(request, named).await {
+        let taken = error.is_conflict().then_some(round);
+        match self.resolve(request, named, taken).await {
             // The write has lost the round before, and this one has failed for a reason of its own.
             Ok(Some(Next::Build(next))) if next <= round => Next::Answer(Err(error)),
             Ok(Some(next)) => next,
@@ -156,17 +157,25 @@ impl Entries {
         if saved.is_none_or(|saved| saved == request) {
             return Ok(None);
         }
-        self.resolve(request, named).await
+        self.resolve(request, named, None).await
     }
 
-    /// Returns `None` if no earlier attempt has any bearing on `request`.
+    /// Returns `None` if no earlier attempt has any bearing on `request`. If the members have
+    /// reported a conflict, `taken` is its round.
     #[crate::compiled_once]
     async fn resolve(
         &self,
         request: &Bytes,
         named: (&Keystore, &str),
+        taken: Option<Round>,
     ) -> Result<Option<Next>, Error> {
         let (round, trace) = self.last_round(named).await?;
+
+        // Another machine may be making the same write, of which the members show nothing yet.
+        if taken.is_some_and(|taken| round < taken || trace.fate() == Fate::Unused) {
+            return Err(in_doubt().into());
+        }
+
         let Comparison {
             trace,
             likeness,
