@@ -88,8 +88,8 @@ impl Writer {
         prepared
     }
 
-    /// Submits `operation`, with the idempotency id in `id` if there is one. The answer has the keys
-    /// that the rulebook has given to new records.
+    /// Submits `operation`, with the idempotency id in `id` if there is one. The answer has the
+    /// keys that the rulebook has given to new records.
     pub(crate) async fn submit(
         &self,
         operation: &Bytes,

@@ -5,7 +5,8 @@
 //! name and a `probe`, and then takes a `decision` without any I/O.
 //!
 //! The steps here serve operations that are signed as the caller gives them. The client of an
-//! application that builds its operations compares them itself, and then asks for the same decision.
+//! application that builds its operations compares them itself, and then asks for the same
+//! decision.
 
 pub(crate) mod decision;
 pub(crate) mod former_keys;

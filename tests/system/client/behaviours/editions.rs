@@ -67,7 +67,7 @@ fn all_clients_behave_alike() {
         the_event_of_a_proposal_with_declarations_is_verified,
         an_undeclared_value_is_never_sent,
         an_erased_key_is_written_again_only_on_purpose,
-        a_new_rulebook_refuses_only_the_retries_that_had_no_effect,
+        a_new_rulebook_refuses_new_writes_but_no_retry,
         a_retried_set_of_an_erased_record_is_not_denied,
         a_reused_id_conflicts_only_if_a_private_value_provably_differs,
     ]);
@@ -121,14 +121,14 @@ fn one_note_is_written_and_one_is_rejected(scene: &mut Scene<'_>) {
     scene.fails(&unmet_note(scene), "rejected");
 }
 
-fn a_new_rulebook_refuses_only_the_retries_that_had_no_effect(scene: &mut Scene<'_>) {
+fn a_new_rulebook_refuses_new_writes_but_no_retry(scene: &mut Scene<'_>) {
     scene.sign_as("clerk");
-    assert_fails(scene, &note(scene, "written"), "failed", "id_in_use");
-    assert_fails(scene, &unmet_note(scene), "failed", "undeclared");
+    scene.ok(&note(scene, "written"));
+    scene.fails(&unmet_note(scene), "rejected");
     assert_fails(scene, &note(scene, "new"), "failed", "undeclared");
 
     scene.move_to_home("elsewhere");
-    assert_fails(scene, &note(scene, "written"), "failed", "id_in_use");
+    scene.ok(&note(scene, "written"));
 }
 
 fn a_retried_set_of_an_erased_record_is_not_denied(scene: &mut Scene<'_>) {

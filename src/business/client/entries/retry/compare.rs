@@ -194,7 +194,8 @@ impl Entries {
         let spaces = checked.forgettable_spaces();
         let mut guesses = Guesses::default();
         if self.needs_sealing(&checked) {
-            // With such spaces, the sealed operation still has plain values, which must not be sent.
+            // With such spaces, the sealed operation still has plain values, which must not be
+            // sent.
             if spaces.is_empty() {
                 let id = round.plan_id(named.1);
                 guesses.operations = self.sealed_guesses(&checked, &id).await?;

@@ -112,8 +112,8 @@ impl Entries {
         }
     }
 
-    /// Returns the conditions with which a write or a proposal was first signed with `id`, or `None`
-    /// if none was. They are empty if that transaction can no longer be found.
+    /// Returns the conditions with which a write or a proposal was first signed with `id`, or
+    /// `None` if none was. They are empty if that transaction can no longer be found.
     ///
     /// # Errors
     /// Fails if the members do not answer.

@@ -207,8 +207,8 @@ impl Entries {
         Ok(None)
     }
 
-    /// Returns a digest that repetitions of the proposal `operation` share, or `None` if nothing but
-    /// its secret values could tell it from other proposals.
+    /// Returns a digest that repetitions of the proposal `operation` share, or `None` if nothing
+    /// but its secret values could tell it from other proposals.
     async fn intent_of(&self, operation: &Bytes) -> Result<Option<Digest>, Error> {
         let Some(terms) = Terms::of(operation) else {
             return Ok(None);
@@ -255,7 +255,8 @@ pub(in crate::entries) fn is_proposal(operation: &[u8]) -> bool {
     Operation::has_agreement_tag(operation) && Terms::of(operation).is_some()
 }
 
-/// Returns `operation` with the versions that the `first` attempt has required, if it is a proposal.
+/// Returns `operation` with the versions that the `first` attempt has required, if it is a
+/// proposal.
 pub(super) fn with_versions_of(operation: Bytes, first: &[u8]) -> Result<Bytes, Error> {
     let (Some(terms), Some(first)) = (Terms::of(&operation), Terms::of(first)) else {
         return Ok(operation);

@@ -18,8 +18,8 @@ use crate::{Client, ClientError};
 const EPOCHS_MAX: usize = 3;
 
 impl Entries {
-    /// Plans and seals `rebuilt` like `attempt`, whose parts and nonces follow from `id`. Fails with
-    /// [`ClientError::Conflict`] if a confidential value differs.
+    /// Plans and seals `rebuilt` like `attempt`, whose parts and nonces follow from `id`. Fails
+    /// with [`ClientError::Conflict`] if a confidential value differs.
     #[crate::compiled_once]
     pub(super) async fn seal_like(
         &self,
