@@ -225,7 +225,8 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     }
     gives(&place, "ledger", "people/1", "hush-2");
     let lines = "put people/3 hush-4\nput people/3 hush-5\nput people/3 hush-6\n\
-                 cas people/3 hush-6 hush-7\nput people/4 hush-8\nput open/1 plain\n";
+                 cas people/3 hush-6 hush-7\nput people/4 hush-8\n\
+                 put people/6 hush-9\ndel people/6\nput open/1 plain\n";
     fs::write(place.path("lines"), lines).expect("written");
     let mut submit = place.program(&["submit", "--dir", "ledger", "-"]);
     let input = fs::File::open(place.path("lines")).expect("a file");

@@ -50,18 +50,18 @@ impl Sender for LineWriter {
             line.read_at,
             line.is_busy,
         );
-        let (confidential_keys, is_alone) = match checked.await {
-            Ok((checked, is_alone)) => (checked.confidential_keys().to_vec(), is_alone),
+        let (has_secrets, is_alone) = match checked.await {
+            Ok((checked, is_alone)) => (has_secrets(&checked), is_alone),
             // The line may be a retry, which only its submission can tell.
-            Err(_) if line.id.is_some() => (Vec::new(), true),
+            Err(_) if line.id.is_some() => (false, true),
             Err(failure) => return Err(failure),
         };
 
-        // A line with a confidential value can be overtaken while it is sealed again.
-        let keys = match line.id {
-            Some(_) => keys_of(line.operation),
-            None => confidential_keys,
-        };
+        // A line with a secret value can be overtaken while it is uploaded or sealed again.
+        let mut keys = Vec::new();
+        if has_secrets || line.id.is_some() {
+            keys = keys_of(line.operation);
+        }
         Ok(Prepared {
             checked: line.operation.clone(),
             keys,
@@ -93,6 +93,7 @@ pub(super) struct LineCheck {
     expired_at: Option<Instant>,
     follows_space_change: bool,
     was_confidential: bool,
+    was_forgettable: bool,
 }
 
 impl LineCheck {
@@ -140,14 +141,22 @@ impl LineCheck {
         let is_mixed = is_confidential != was_confidential
             || is_confidential && confidential != keys_of(operation);
 
+        // A line without an upload would overtake the earlier ones that have one.
+        let is_forgettable = !checked.forgettable_spaces().is_empty();
+        let was_forgettable = std::mem::replace(&mut self.was_forgettable, is_forgettable);
+        let is_mixed = is_mixed || was_forgettable && !is_forgettable;
+
         // For a condition on a secret value, the client must first read the current one.
-        let has_secrets = is_confidential || !checked.forgettable_spaces().is_empty();
-        let needs_value = has_secrets && expects_value(operation);
+        let needs_value = has_secrets(&checked) && expects_value(operation);
 
         // A record with private or derived fields depends on what the earlier lines have written.
         let is_alone = is_mixed || self.follows_space_change || needs_value || checked.needs_plan();
         Ok((checked, is_alone))
     }
+}
+
+fn has_secrets(checked: &Checked) -> bool {
+    !checked.confidential_keys().is_empty() || !checked.forgettable_spaces().is_empty()
 }
 
 /// Returns false if the check has refused the line, or the members have refused the credentials.

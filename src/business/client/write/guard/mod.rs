@@ -171,6 +171,10 @@ impl Client {
     /// one read of the spaces, which begins after that time.
     #[must_use]
     pub(crate) fn checking_as_of(&self, time: Instant) -> Self {
+        // The caller of such a client has had its operations inspected, so the cache is enough.
+        if self.checks.policy.skips_lookups {
+            return self.clone();
+        }
         self.with_policy(Policy {
             as_of: Some(time),
             ..self.checks.policy
