@@ -28,7 +28,7 @@ pub(crate) struct Job {
     pub(crate) reply: oneshot::Sender<TransactionResult>,
 }
 
-/// What a submission with an idempotency id has in addition.
+/// The additional state of a job that has an idempotency id.
 pub(crate) struct JobId {
     pub(super) id: String,
     /// Where the signed transaction is saved before it is sent.

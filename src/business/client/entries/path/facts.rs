@@ -23,7 +23,7 @@ use crate::entries::source::Origin;
 use crate::entries::{Entries, Error};
 use crate::{Client, Page};
 
-/// What is known about the ledger from requests that were sent after one moment.
+/// Facts about the ledger that were all requested after the same moment.
 pub(in crate::entries) struct BatchFacts {
     since: Instant,
     /// The client, whose guard uses only spaces that were read since then.

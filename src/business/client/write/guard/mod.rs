@@ -167,8 +167,8 @@ impl Client {
         })
     }
 
-    /// Returns a clone that checks operations which have arrived before `time`. All its checks share
-    /// one read of the spaces, which begins after that time.
+    /// Returns a clone that checks operations which have arrived before `time`. All its checks
+    /// share one read of the spaces, which begins after that time.
     #[must_use]
     pub(crate) fn checking_as_of(&self, time: Instant) -> Self {
         // The caller of such a client has had its operations inspected, so the cache is enough.
