@@ -7,7 +7,7 @@ pub use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 pub use crate::connect::hedge::Hedge;
 pub use crate::connect::member_api::PATH_BYTES_MAX;
 pub use crate::error::{bad_file, invalid, malformed, timed_out, unproved};
-pub use crate::keystore::{IdStore, name_in_store, random_bytes, with_id_store};
+pub use crate::keystore::{IdStore, name_in_store, random_bytes, read_any_key, with_id_store};
 pub use crate::mutex::lock;
 pub use crate::read::certified::{ProofReader, take_query_proof, value_of_query};
 pub use crate::read::freshness::State;

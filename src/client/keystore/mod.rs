@@ -40,6 +40,8 @@ pub const ID_BYTES_MAX: usize = 128;
 pub const IDS_MAX: usize = 65_536;
 
 const KEY_HEAD: &str = "consortium client key 1";
+/// The first line of a member's `identity.key`.
+const IDENTITY_HEAD: &str = "consortium identity key 1";
 
 /// A directory that stores client keys and the signed transactions that have an id.
 #[derive(Clone, Debug)]
@@ -124,7 +126,7 @@ impl Keystore {
             create_if_absent(&path, text.map_err(failed(&path))?.as_bytes())?;
         }
 
-        read_key(&path)
+        read_key(&path, &[KEY_HEAD])
     }
 
     /// Returns the directory, which may not exist yet.
@@ -333,7 +335,13 @@ impl Kept {
     }
 }
 
-fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
+/// Reads the key file of a client, or the identity key of a member.
+pub fn read_any_key(path: &Path) -> Result<SecretKey, ClientError> {
+    read_key(path, &[KEY_HEAD, IDENTITY_HEAD])
+}
+
+/// Reads a key file whose first line is one of `heads`.
+fn read_key(path: &Path, heads: &[&str]) -> Result<SecretKey, ClientError> {
     let damaged = |reason: &str| ClientError::Home {
         path: path.into(),
         reason: reason.into(),
@@ -350,7 +358,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
 
     let text = protected::read_text(file).map_err(failed(path))?;
     let mut lines = text.lines();
-    if lines.next() != Some(KEY_HEAD) {
+    if !lines.next().is_some_and(|head| heads.contains(&head)) {
         return Err(damaged("not a client key file (unexpected first line)"));
     }
 

@@ -265,6 +265,17 @@ impl Entries {
         self.depth == Depth::Stored
     }
 
+    /// Returns the keyring that encrypts the writes of these entries. If you change the readers of
+    /// a space with it, the next write uses the new epoch at once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if these entries cannot write, or lack the genesis file or a directory for their files.
+    #[cfg(feature = "confidential")]
+    pub fn keyring(&self) -> Result<&crate::confidential::Keyring, Error> {
+        self.writer()?.keyring()
+    }
+
     /// Makes later reads from the members wait for a state of at least the verified `height`.
     pub fn include(&self, height: Height) {
         self.reader.origin().include(height);

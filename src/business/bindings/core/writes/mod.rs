@@ -1,0 +1,322 @@
+//! The calls that write. Each becomes one call of the Rust client, which forms the batches.
+
+mod request;
+mod signed;
+
+use consortium_client::api::{Submitted, Wait};
+use consortium_client::application::records::unstable::Rejection;
+use consortium_client::application::records::{Operation, Transaction};
+use consortium_client::crypto::{Digest, SecretKey};
+use consortium_client::entries::{self, Entries, PendingWrite, Written};
+use consortium_client::{Bytes, Shown, failed_key_of};
+
+pub(crate) use self::request::Write;
+use self::request::{Action, Options};
+use crate::client::Connection;
+use crate::error::{Error, broken_rule, code_name, result_bytes};
+use crate::keys::keystore;
+use crate::value::{Handle, Value, fields, map};
+
+/// A write that has succeeded.
+#[derive(Default)]
+struct Done {
+    /// It is `None` for a retry whose first result has been pruned.
+    submitted: Option<Submitted>,
+    keys: Vec<Bytes>,
+    is_key_unchecked: bool,
+    unerased_by: Vec<String>,
+}
+
+impl Write {
+    pub(crate) async fn run(self, connection: &Connection) -> Result<Value, Error> {
+        match self {
+            Self::Execute(action, options) => execute(connection, action, &options).await,
+            Self::Receipt(submitted) => receipt(connection, &submitted).await,
+            Self::Send(signed) => {
+                let submitted = signed::send(connection, signed).await?;
+                // The result is one member's word until its proof has been verified.
+                let receipt = receipt(connection, &submitted).await?;
+                Ok(Value::Map(Done::of(submitted)?.into_fields(receipt)))
+            }
+            Self::Sign(operation) => {
+                let key = own_key(connection)?;
+                Ok(signed::sign(connection, key, operation).await?.into())
+            }
+            Self::DryRun(transaction) => dry_run(connection, transaction).await,
+            Self::AnnounceReadingKey => Ok(connection.entries.keyring()?.announce().await?.into()),
+            Self::TrustSpace(prefix) => {
+                connection.entries.keyring()?.trust(&prefix).await?;
+                Ok(Value::Null)
+            }
+        }
+    }
+}
+
+fn own_key(connection: &Connection) -> Result<&SecretKey, Error> {
+    let missing = || Error::invalid("this client has no key, so it can only read");
+    connection.key.as_ref().ok_or_else(missing)
+}
+
+async fn execute(
+    connection: &Connection,
+    action: Action,
+    options: &Options,
+) -> Result<Value, Error> {
+    own_key(connection)?;
+    let is_proposal = matches!(action, Action::Propose(_));
+    let is_acceptance = matches!(action, Action::Accept { .. });
+    let done = perform(connection, action, options).await?;
+
+    // The write has succeeded, so a missing receipt must not make it look like a failure.
+    let mut fetched = Value::Null;
+    if options.with_receipt
+        && let Some(submitted) = &done.submitted
+    {
+        let proved = Box::pin(receipt(connection, submitted)).await;
+        fetched = proved.unwrap_or(Value::Null);
+    }
+
+    let result = done.result();
+    let mut fields = done.into_fields(fetched);
+    if is_proposal {
+        let id = str::from_utf8(&result).ok().filter(|id| !id.is_empty());
+        fields.extend(fields! { "agreement": id });
+    }
+    if is_acceptance {
+        let text = String::from_utf8_lossy(&result);
+        let missing = text.strip_prefix("waiting for ").into_iter();
+        fields.extend(fields! {
+            "is_executed": text.starts_with("executed"),
+            "waiting_for": Value::from_iter(missing.flat_map(|names| names.split(','))),
+        });
+    }
+    Ok(Value::Map(fields))
+}
+
+async fn perform(
+    connection: &Connection,
+    action: Action,
+    options: &Options,
+) -> Result<Done, Error> {
+    let mut entries = connection.entries.clone();
+    if options.rewrites_erased {
+        entries = entries.rewriting_erased();
+    }
+    let id = options.id.as_deref();
+
+    match action {
+        Action::Write(key, value) => finish(entries.write(key, value), id).await,
+        Action::Set(set) => finish(entries.update(set), id).await,
+        Action::Delete(key) => finish(entries.delete(key), id).await,
+        Action::Forget(key) => finish(entries.forget(key), id).await,
+        Action::Transact(transaction) => {
+            Box::pin(transact(connection, &entries, transaction, id)).await
+        }
+        Action::Operation(operation) => {
+            Box::pin(operate(connection, &entries, operation, id)).await
+        }
+        Action::Propose(proposal) => {
+            let operation = encode(&Operation::Propose(*proposal))?;
+            Box::pin(operate(connection, &entries, operation, id)).await
+        }
+        Action::Submit(operation) => Box::pin(submit(connection, operation, id)).await,
+        Action::Accept {
+            agreement,
+            allows_update,
+        } => Box::pin(accept(connection, &entries, agreement, allows_update)).await,
+        Action::ReplaceRules { prefix, rule_set } => {
+            let page = Box::pin(connection.client.space_rules(prefix.clone(), None)).await?;
+            let operation = encode(&Operation::SetRules {
+                prefix,
+                replaces: page.answer.rules.map_or(0, |current| current.number),
+                rule_set,
+            })?;
+            Box::pin(operate(connection, &entries, operation, None)).await
+        }
+        Action::CreateConfidential(space, readers, names) => {
+            let created = Box::pin(entries.keyring()?.create_space(*space, &readers, names));
+            with_new_readers(&entries, created.await?)
+        }
+        Action::ChangeReaders(prefix, change) => {
+            let changed = Box::pin(entries.keyring()?.change_readers(&prefix, &change));
+            with_new_readers(&entries, changed.await?)
+        }
+    }
+}
+
+async fn finish(write: PendingWrite, id: Option<&str>) -> Result<Done, Error> {
+    Ok(with_id(write, id).await?.into())
+}
+
+fn with_id(write: PendingWrite, id: Option<&str>) -> PendingWrite {
+    match id {
+        Some(id) => write.with_id(id),
+        None => write,
+    }
+}
+
+/// Executes `transaction`, and names the key at which the ledger has rejected it.
+async fn transact(
+    connection: &Connection,
+    entries: &Entries,
+    transaction: Transaction,
+    id: Option<&str>,
+) -> Result<Done, Error> {
+    let error = match with_id(entries.transact(transaction.clone()), id).await {
+        Ok(written) => return Ok(written.into()),
+        Err(error) => error,
+    };
+
+    let mut key = None;
+    if let entries::Error::Rejected { submitted, .. } = &error {
+        let operation = encode(&Operation::Transact(transaction))?;
+        key = connection.client.failed_key(&operation, submitted).await;
+    }
+    let details = key.map(|key| fields! { "key": key });
+    Err(Error::from(error).with(details.unwrap_or_default()))
+}
+
+/// Executes an operation with plain keys and values, which are protected as their spaces require.
+async fn operate(
+    connection: &Connection,
+    entries: &Entries,
+    operation: Bytes,
+    id: Option<&str>,
+) -> Result<Done, Error> {
+    let keystore = id.map(|_| keystore(connection.home.as_deref()));
+    let keystore = keystore.transpose()?;
+    let checked = entries.check(operation).await?;
+    let named = keystore.as_ref().zip(id);
+    Done::of(entries.submit(&checked, named, Wait::Durable).await?)
+}
+
+/// Signs `operation` as it is, unless that would publish a secret.
+async fn submit(
+    connection: &Connection,
+    operation: Bytes,
+    id: Option<&str>,
+) -> Result<Done, Error> {
+    let client = &connection.client;
+    let submitted = match id {
+        Some(id) => {
+            let keystore = keystore(connection.home.as_deref())?;
+            let named = client.submit_named(&keystore, id, operation, Wait::Durable);
+            named.await?
+        }
+        None => client.submit(operation, Wait::Durable).await?,
+    };
+    Done::of(submitted)
+}
+
+async fn accept(
+    connection: &Connection,
+    entries: &Entries,
+    id: Digest,
+    allows_update: bool,
+) -> Result<Done, Error> {
+    let page = connection.client.agreement(id).await?;
+    let Some(agreement) = page.answer.agreements.first() else {
+        let message = format!("no agreement has the id {id}, or it was closed long ago");
+        return Err(Error::new("refused", "not_found", &message));
+    };
+
+    // A program that checks only the transaction of an agreement must not accept an update.
+    if agreement.update.is_some() && !allows_update {
+        return Err(Error::invalid(
+            "the agreement sets fields of records, so nothing was sent; check its update, and \
+             accept it with accept_update or acceptUpdate",
+        ));
+    }
+    Ok(entries.accept(agreement).await?.into())
+}
+
+/// Makes later reads see the readers that `submitted` has set.
+fn with_new_readers(entries: &Entries, submitted: Submitted) -> Result<Done, Error> {
+    entries.include(submitted.height);
+    entries.expire_spaces();
+    Done::of(submitted)
+}
+
+async fn dry_run(connection: &Connection, transaction: Transaction) -> Result<Value, Error> {
+    own_key(connection)?;
+    let keys = Vec::from_iter(transaction.changes.iter().map(|(key, _)| key.clone()));
+    let operation = encode(&Operation::Transact(transaction))?;
+    let tried = connection.entries.dry_run(operation.clone()).await?;
+
+    let outcome = &tried.result;
+    let rejection = Rejection::decode(outcome.code, &result_bytes(outcome), &keys);
+    Ok(map! {
+        "would_pass": outcome.code == 0,
+        "code": outcome.code,
+        "code_name": code_name(outcome.code),
+        "message": outcome.value.as_str(),
+        "rule": broken_rule(&rejection),
+        "key": failed_key_of(&operation, &tried),
+        "height": tried.height,
+    })
+}
+
+/// Fetches the verified proof of a transaction, which alone has the number of its event.
+async fn receipt(connection: &Connection, submitted: &Submitted) -> Result<Value, Error> {
+    let client = &connection.client;
+    let genesis = Some(&connection.genesis);
+    let limit = connection.members.limit();
+    let proof = client.prove(submitted, genesis, limit).await?;
+    let Shown::Transaction(proved) = client.trust().check_proof(&proof)? else {
+        return Err(Error::other("the proof is not that of a transaction"));
+    };
+
+    Ok(map! {
+        "sequence": proved.sequence,
+        "client": submitted.client,
+        "client_sequence": submitted.sequence,
+        "proof": proof.to_json(),
+    })
+}
+
+fn encode(operation: &Operation) -> Result<Bytes, Error> {
+    Ok(operation.to_bytes().map_err(Error::invalid)?.into())
+}
+
+impl Done {
+    /// Fails if the ledger has rejected `submitted`.
+    fn of(submitted: Submitted) -> Result<Self, Error> {
+        match &submitted.result {
+            None => Err(Error::other("the members have not reported a result")),
+            Some(outcome) if outcome.code != 0 => Err(Error::rejected(&submitted, outcome, &[])),
+            Some(_) => Ok(Self {
+                submitted: Some(submitted),
+                ..Self::default()
+            }),
+        }
+    }
+
+    fn result(&self) -> Bytes {
+        let submitted = self.submitted.as_ref();
+        let outcome = submitted.and_then(|submitted| submitted.result.as_ref());
+        outcome.map(result_bytes).unwrap_or_default()
+    }
+
+    fn into_fields(self, receipt: Value) -> Vec<(String, Value)> {
+        fields! {
+            "height": self.submitted.as_ref().map(|submitted| submitted.height),
+            "result": self.result(),
+            "keys": self.keys,
+            "is_key_unchecked": self.is_key_unchecked,
+            "unerased_by": self.unerased_by,
+            "transaction": self.submitted.map(Handle::new),
+            "receipt": receipt,
+        }
+    }
+}
+
+impl From<Written> for Done {
+    fn from(written: Written) -> Self {
+        Self {
+            submitted: written.submitted,
+            keys: written.keys,
+            is_key_unchecked: written.is_key_unchecked,
+            unerased_by: Vec::from_iter(written.unerased_by),
+        }
+    }
+}
