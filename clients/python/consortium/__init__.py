@@ -16,44 +16,41 @@ from .answers import (
     RuleSet,
     SpaceReader,
     Stamp,
-    Unreadable,
 )
-from .async_entries import AsyncEntries
-from .asynchronous import AsyncClient, AsyncEvents, AsyncFeed, AsyncListing, PendingListing
+from .asynchronous import AsyncClient
 from .attachment import Attachment
-from .business_rules import DryRun
 from .client import Client
 from .credentials import Credentials
 from .disclosure import ConfidentialError
-from .effects import Change
-from .entries import Entries, NoValue, Reload
+from .entries import AsyncEntries, Entries
+from .entry import Breach, EntryProof, Found, Reload
 from .errors import (
     AccessError,
-    EpochWarning,
     Error,
     Forgotten,
     Incomplete,
     NotCurrent,
+    NoValue,
     ProofError,
     ProofHasNeighbours,
     Refused,
     Rejected,
     SigningWarning,
     Unreachable,
+    UnusableFile,
 )
-from .event_proofs import AgreementStep, Event
-from .events import Events
-from .feed import Feed
+from .events import AgreementStep, Change, Event
 from .invisible import printable
 from .keys import Key
-from .listing import Listing
-from .opening import ConfidentialEntry
+from .listing import AsyncListing, Listing, PendingListing
 from .pages_file import WholeAnswer
 from .proofs import Disclosed, Genesis, Page, Pages, Result, Value
-from .proposals import Accepted, Proposed
+from .proposals import Proposal
 from .records import Difference, Entry, Query, Space
+from .streams import AsyncStream, Stream
 from .terms import Step, Transaction
 from .updates import FieldSet, Update
+from .written import Accepted, DryRun, Proposed, Written
 
 __all__ = [
     "Accepted",
@@ -62,14 +59,13 @@ __all__ = [
     "AgreementStep",
     "AsyncClient",
     "AsyncEntries",
-    "AsyncEvents",
-    "AsyncFeed",
     "AsyncListing",
+    "AsyncStream",
     "Attachment",
+    "Breach",
     "Change",
     "Client",
     "Closing",
-    "ConfidentialEntry",
     "ConfidentialError",
     "ConfidentialSpace",
     "Credentials",
@@ -78,13 +74,12 @@ __all__ = [
     "DryRun",
     "Entries",
     "Entry",
-    "EpochWarning",
+    "EntryProof",
     "Error",
     "Event",
-    "Events",
-    "Feed",
     "FieldSet",
     "Forgotten",
+    "Found",
     "FoundRules",
     "Genesis",
     "Incomplete",
@@ -97,6 +92,7 @@ __all__ = [
     "PendingListing",
     "ProofError",
     "ProofHasNeighbours",
+    "Proposal",
     "Proposed",
     "Provenance",
     "Query",
@@ -110,11 +106,13 @@ __all__ = [
     "SpaceReader",
     "Stamp",
     "Step",
+    "Stream",
     "Transaction",
     "Unreachable",
-    "Unreadable",
+    "UnusableFile",
     "Update",
     "Value",
     "WholeAnswer",
+    "Written",
     "printable",
 ]

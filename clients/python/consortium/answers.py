@@ -10,7 +10,6 @@ from datetime import datetime
 from typing import Any
 
 from . import terms
-from .disclosure import ConfidentialError
 from .encoding import Reader, fixed, time_of
 from .errors import need
 from .records import (
@@ -84,17 +83,6 @@ class Provenance(FoundRules):
 
 
 @dataclass(frozen=True)
-class Unreadable:
-    """A change or a condition that this client cannot open."""
-
-    key: bytes
-    """The stored key."""
-    signer: str
-    """The name of the envelope's signer, or its public key."""
-    error: ConfidentialError
-
-
-@dataclass(frozen=True)
 class Agreement:
     """A proposed transaction and the parties' answers."""
 
@@ -108,16 +96,14 @@ class Agreement:
     parties: dict[str, Stamp | None]
     """Each party's acceptance, or None if it is missing."""
     transaction: Transaction
-    """A client opens its confidential keys and values, except those in `unreadable`."""
     operation: bytes = field(repr=False)
     """The transaction as the ledger stores it."""
     proof: dict[str, Any] = field(repr=False, compare=False)
-    unreadable: tuple[Unreadable, ...] = ()
     update: Update | None = field(default=None, kw_only=True)
     """The update that executes instead of `transaction`, which is then only a placeholder.
 
-    `Client.agreement` reads it, but `Client.agreements` does not. If it is there, `operation` is
-    the update as the ledger stores it.
+    Only the query `agreement-terms` reads it. If it is there, `operation` is the update as the
+    ledger stores it.
     """
 
     @property

@@ -1,128 +1,44 @@
-"""The client for `asyncio` programs.
+"""The client for `asyncio` programs, whose methods `Client` also uses."""
 
-Each call runs the blocking client's method in a thread of its own, except that puts share the
-threads of put_queue.py. Both clients therefore verify and retry in exactly the same way, and
-neither checking proofs nor writing an id to disk stalls the event loop. Cancelling a call shuts
-down its sockets (see cancellation.py), which ends the thread.
-"""
+import builtins
+import json
+from collections import deque
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
 
-import asyncio
-import ssl
-import threading
-import weakref
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
-from contextlib import suppress
-from functools import partial, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
-
-from . import sealing
-from .async_entries import AsyncEntries
-from .async_stream import CLOSED, AsyncStream, in_thread
-from .cancellation import Scope
-from .client import Client
-from .credentials import Credentials, File
-from .effects import Change
+from . import arguments
+from .answers import Closing, ConfidentialSpace, FoundRules, Provenance
+from .arguments import Values, Versions, names
+from .connection import Connection
+from .credentials import Credentials, settings_for
 from .encoding import Text, raw
-from .errors import Error, Unreachable
-from .event_proofs import Event
-from .events import Events
-from .feed import Feed
-from .keys import Key
-from .listing import Listing
-from .operations import encode_put
-from .outcome import Outcome, after_ends
-from .proofs import Genesis, Page, Result
-from .put_queue import Grouping, PutQueue
+from .entries import AsyncEntries
+from .entry import Found, version_of
+from .errors import Error, Incomplete
+from .events import Change, Event
+from .keys import File, Key
+from .listing import PendingListing
+from .native import Wait, wait_in_loop
+from .proofs import Disclosed, Genesis, Page
+from .proposals import Proposal
+from .records import Entry, Moment, Space
+from .streams import AsyncStream
+from .written import Accepted, DryRun, Proposed, Written
 
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from ._native import Call
 
-CALLS_MAX = 64
-"""The most calls of one client that run at once. A member accepts 256 connections in total."""
+Access = Literal["discover", "listed"]
 
-
-class Relay:
-    """Passes the outcomes of puts to an event loop, and wakes it only once for many of them."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop = loop
-        self._lock = threading.Lock()
-        self._ended: list[asyncio.Future[None]] = []
-        self._is_starting = False
-
-    def start_soon(self, queue: PutQueue) -> None:
-        """Starts a round after the other tasks that are ready to run, so that they can join it."""
-
-        def start() -> None:
-            self._is_starting = False
-            queue.start()
-
-        if not self._is_starting:
-            self._is_starting = True
-            self.loop.call_soon(start)
-
-    def end_of(self, outcome: Outcome) -> "asyncio.Future[None]":
-        """Returns a future that completes when `outcome` has."""
-        future: asyncio.Future[None] = self.loop.create_future()
-        outcome.on_end(partial(self._add, future))
-        return future
-
-    def _add(self, future: "asyncio.Future[None]") -> None:
-        with self._lock:
-            self._ended.append(future)
-            if len(self._ended) > 1:
-                return
-        after_ends(self._wake)
-
-    def _wake(self) -> None:
-        # The loop may have been closed since the put was cancelled.
-        with suppress(RuntimeError):
-            self.loop.call_soon_threadsafe(self._deliver)
-
-    def _deliver(self) -> None:
-        with self._lock:
-            ended, self._ended = self._ended, []
-        for future in ended:
-            if not future.done():
-                future.set_result(None)
-
-
-def awaited(
-    method: Callable[Concatenate[Client, P], R],
-) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, R]]:
-    """Returns a coroutine method with the same arguments and result as `method`."""
-
-    @wraps(method)
-    async def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> R:
-        client = await self._connected()
-        return await self._run(lambda: method(client, *args, **kwargs))
-
-    return call
-
-
-def listed(
-    method: Callable[Concatenate[Client, P], Listing[T]],
-) -> Callable[Concatenate["AsyncClient", P], "PendingListing[T]"]:
-    """Returns a method with the same arguments as `method`, for use with `await` or `async for`."""
-    fetch = awaited(method)
-
-    @wraps(method)
-    def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> "PendingListing[T]":
-        async def start() -> AsyncListing[T]:
-            return AsyncListing(self, await fetch(self, *args, **kwargs))
-
-        return PendingListing(start)
-
-    return call
+PUTS_IN_FLIGHT_MAX = 1024
+"""`put_many` keeps this many puts in progress, which fills the requests and bounds the memory."""
 
 
 class AsyncClient:
-    """A `Client` whose methods are coroutines. It takes the same arguments.
+    """Like `Client`, with the same arguments and methods. A cancelled write may still execute."""
 
-    Use it with `async with`, or call `close`. A cancelled write may still execute, so give it an
-    `id` if you may want to repeat it.
-    """
+    _wait: ClassVar[Wait] = wait_in_loop
 
     def __init__(
         self,
@@ -131,26 +47,26 @@ class AsyncClient:
         key: Key | None = None,
         *,
         timeout: float = 30.0,
-        tls: ssl.SSLContext | None = None,
-        credentials: Credentials | Iterable[Credentials] | File = (),
-        grouping: Grouping | None = None,
+        credentials: Credentials | Iterable[Credentials] | File | None = None,
+        access: Access | None = None,
+        grouping: bool = False,
     ) -> None:
-        self._client = Client.__new__(Client)
-        self._client._configure(urls, key, timeout, tls, credentials, grouping)
-        # Fetching the genesis document would block, so it waits until the first call.
-        self._chain = None if isinstance(genesis, Genesis) else genesis
-        if isinstance(genesis, Genesis):
-            self._client.genesis = genesis
-        self._slots = asyncio.Semaphore(CALLS_MAX)
-        self._calls: set[Scope] = set()
-        self._puts: set[Outcome] = set()
-        self._relay: Relay | None = None
-        self._streams: weakref.WeakSet[AsyncStream[Any, Any]] = weakref.WeakSet()
-        # Counts the calls of `close`, which also ends the calls that wait for a slot.
-        self._closings = 0
+        self.key = key
+        self._genesis = genesis if isinstance(genesis, Genesis) else None
+        settings = settings_for(credentials) | {
+            "members": None if urls is None else names(urls),
+            "genesis": self._genesis and json.dumps(self._genesis.document),
+            "chain": None if self._genesis else genesis,
+            "seed": key and key._seed,
+            "home": key and key._home,
+            "timeout_ms": round(timeout * 1000),
+            "access": access,
+            "grouping": grouping,
+        }
+        self._connection = Connection(settings, type(self)._wait)
 
     @classmethod
-    async def connect(
+    def connect(
         cls,
         urls: str | Iterable[str],
         genesis: Genesis,
@@ -158,145 +74,136 @@ class AsyncClient:
         *,
         timeout: float = 30.0,
         discover: bool = True,
-        tls: ssl.SSLContext | None = None,
-        grouping: Grouping | None = None,
     ) -> Self:
         """Like `Client.connect`."""
-        client = cls(urls, genesis, key, timeout=timeout, tls=tls, grouping=grouping)
-        await client._run(lambda: client._client._discover(genesis, key, tls, discover))
-        return client
-
-    @property
-    def key(self) -> Key | None:
-        return self._client.key
+        return cls(urls, genesis, key, timeout=timeout, access="discover" if discover else "listed")
 
     @property
     def genesis(self) -> Genesis:
-        """The genesis document. Given only a chain id, `async with` or any call fetches it."""
-        if self._chain is not None:
-            raise Error("the genesis document has not been fetched yet; use `async with` first")
-        return self._client.genesis
+        """The genesis document. If you gave a chain id, it is known only after `async with`."""
+        if not self._genesis:
+            raise Error("the genesis document has not been fetched yet, so use `async with`")
+        return self._genesis
 
     async def __aenter__(self) -> Self:
-        await self._connected()
+        await self._fetch_genesis()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:
-        """Closes all streams and connections. Calls in progress raise `Unreachable`."""
-        self._closings += 1
-        for scope in self._calls:
-            scope.cancel()
-        for outcome in self._puts:
-            outcome.end(Unreachable(CLOSED))
-        for stream in [*self._streams]:
-            await stream.close()
-        self._client.close()
-
-    async def _connected(self) -> Client:
-        if (chain := self._chain) is not None:
-            genesis = await self._run(lambda: self._client._fetch(chain))
-            if self._chain is not None:
-                self._client.genesis, self._chain = genesis, None
-        return self._client
-
-    async def _run(self, work: Callable[[], R]) -> R:
-        scope, closings = Scope(), self._closings
-        async with self._slots:
-            if closings != self._closings:
-                raise Unreachable("the client was closed before this call started")
-            self._calls.add(scope)
-            try:
-                return await in_thread(scope, work)
-            except asyncio.CancelledError:
-                scope.cancel()
-                raise
-            finally:
-                self._calls.remove(scope)
-
-    def _track(self, stream: AsyncStream[Any, Any]) -> None:
-        self._streams.add(stream)
+        """Ends the client's streams and releases its connections. A later call connects again."""
+        self._connection.close()
 
     def entries(self) -> AsyncEntries:
         """Like `Client.entries`."""
-        return AsyncEntries(self)
+        return AsyncEntries(self._connection)
 
-    async def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
-        """Like `Client.put`. It needs no thread of its own, so any number of puts can wait."""
-        client, key, value = await self._connected(), raw(key), raw(value)
-        if id is None:
-            queue = client._queue()
-            outcome = queue.add(key, value)
-            loop = asyncio.get_running_loop()
-            if not self._relay or self._relay.loop is not loop:
-                self._relay = Relay(loop)
-            self._relay.start_soon(queue)
-            self._puts.add(outcome)
-            try:
-                await self._relay.end_of(outcome)
-                if result := outcome.result():
-                    return result
-            finally:
-                outcome.cancel()
-                self._puts.remove(outcome)
-        return await self._run(lambda: sealing.submit(client, encode_put(key, value), id))
+    async def put(self, key: Text, value: Text, *, id: str | None = None) -> Written:
+        """The same as `entries().write`."""
+        return await self._write("write", key=key, value=value, id=id)
 
-    put_many = awaited(Client.put_many)
-    delete = awaited(Client.delete)
-    cas = awaited(Client.cas)
-    transact = awaited(Client.transact)
-    create_space = awaited(Client.create_space)
-    change_space = awaited(Client.change_space)
-    put_forgettable = awaited(Client.put_forgettable)
-    forget = awaited(Client.forget)
-    submit = awaited(Client.submit)
-    sign = awaited(Client.sign)
-    send = awaited(Client.send)
+    async def put_many(
+        self, entries: Mapping[Any, Text] | Iterable[tuple[Text, Text]]
+    ) -> builtins.list[Written]:
+        """Sets many keys at the same time. Each put succeeds or fails by itself, in any order.
 
-    get = awaited(Client.get)
-    entry = awaited(Client.entry)
-    get_forgettable = awaited(Client.get_forgettable)
-    reveal = awaited(Client.reveal)
-    page = awaited(Client.page)
+        Returns the results in the order of `entries`. If any put fails, raises `Incomplete`.
+        """
+        pairs = entries.items() if isinstance(entries, Mapping) else entries
+        unsent = deque((raw(key), raw(value)) for key, value in pairs)
+        if len({key for key, _ in unsent}) < len(unsent):
+            raise ValueError("a key is given twice, but the puts execute in any order")
 
-    list = listed(Client.list)
-    history = listed(Client.history)
-    diff = listed(Client.diff)
-    spaces = listed(Client.spaces)
-    closings = listed(Client.closings)
+        results: list[Written | Exception] = []
+        sent: deque[Call] = deque()
+        try:
+            while unsent or sent:
+                while unsent and len(sent) < PUTS_IN_FLIGHT_MAX:
+                    key, value = unsent.popleft()
+                    sent.append(self._connection.start("write", key=key, value=value))
+                try:
+                    fields = await self._connection.complete(sent.popleft())
+                    results.append(Written(self._connection, fields))
+                except (Error, ValueError) as error:
+                    results.append(error)
+        finally:
+            for call in sent:
+                call.cancel()
 
-    rules = awaited(Client.rules)
-    set_rules = awaited(Client.set_rules)
-    provenance = awaited(Client.provenance)
-    dry_run = awaited(Client.dry_run)
+        written = [result for result in results if isinstance(result, Written)]
+        if len(written) < len(results):
+            raise Incomplete(results)
+        return written
 
-    propose = awaited(Client.propose)
-    accept = awaited(Client.accept)
-    accept_update = awaited(Client.accept_update)
-    reject = awaited(Client.reject)
-    agreement = awaited(Client.agreement)
-    agreements = listed(Client.agreements)
+    async def delete(self, key: Text, *, id: str | None = None) -> Written:
+        """The same as `entries().delete`."""
+        return await self.entries().delete(key, id)
 
-    announce_reading_key = awaited(Client.announce_reading_key)
-    replace_reading_key = awaited(Client.replace_reading_key)
-    confidential_space = awaited(Client.confidential_space)
-    change_readers = awaited(Client.change_readers)
-    trust_space = awaited(Client.trust_space)
-    disclose = awaited(Client.disclose)
+    async def forget(self, key: Text, *, id: str | None = None) -> Written:
+        """The same as `entries().forget`."""
+        return await self.entries().forget(key, id)
+
+    async def cas(
+        self, key: Text, old: Text | None, new: Text, *, id: str | None = None
+    ) -> Written:
+        """Sets `key` to `new` if its value is `old`. If `old` is None, the key must be absent."""
+        return await self._write("cas", key=key, old=old, value=new, id=id)
+
+    async def transact(
+        self,
+        changes: Values,
+        *,
+        if_value: Values | None = None,
+        if_version: Versions | None = None,
+        id: str | None = None,
+    ) -> Written:
+        """The same as `entries().transact`."""
+        entries = self.entries()
+        return await entries.transact(changes, if_value=if_value, if_version=if_version, id=id)
+
+    async def dry_run(
+        self, changes: Values, *, if_value: Values | None = None, if_version: Versions | None = None
+    ) -> DryRun:
+        """Asks the members whether a transaction would succeed now."""
+        terms = arguments.transaction(changes, if_value, if_version)
+        return DryRun(**await self._connection.call("dry_run", **terms))
+
+    async def submit(self, operation: bytes, *, id: str | None = None) -> Written:
+        """Signs and sends an operation in the binary encoding of the ledger's application."""
+        return await self._write("submit", operation=operation, id=id)
+
+    async def sign(self, operation: bytes) -> bytes:
+        """Returns a signed transaction for `send`. It expires after about 5,000 blocks."""
+        signed: bytes = await self._connection.call("sign", operation=operation)
+        return signed
+
+    async def send(self, signed: bytes) -> Written:
+        """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
+        return await self._write("send", signed=signed)
+
+    async def get(self, key: Text) -> Found:
+        """Returns the current value of `key`. For a forgettable one, use `entries().read`."""
+        found = await self._connection.call("get", key=key)
+        return Found(found["value"], found["height"], found["proof"] and json.loads(found["proof"]))
+
+    def list(self, prefix: Text = "", at: Moment | None = None) -> PendingListing[Entry]:
+        """Like `Client.list`, for use with `await` or `async for`."""
+        request = {"prefix": prefix, "at": arguments.moment(at), "with_proofs": True}
+        return PendingListing(self._connection, "list", request, version_of)
+
+    def history(self, key: Text) -> PendingListing[Entry]:
+        """Like `Client.history`, for use with `await` or `async for`."""
+        request = {"key": key, "with_proofs": True}
+        return PendingListing(self._connection, "history", request, version_of)
 
     def changes(
         self, start: int | str = 0, end: int | None = None, *, prefix: Text = ""
-    ) -> "AsyncFeed":
-        """Follows what has really changed under `prefix`, like `Client.changes`."""
-
-        async def connect() -> Feed:
-            return (await self._connected()).changes(start, end, prefix=prefix)
-
-        feed = AsyncFeed(connect, str(start))
-        self._streams.add(feed)
-        return feed
+    ) -> AsyncStream[Change, str]:
+        """Like `Client.changes`."""
+        request = {"from": start, "end": end, "prefix": prefix}
+        return self._connection.follow("changes", request, Change._of)
 
     def events(
         self,
@@ -306,60 +213,178 @@ class AsyncClient:
         prefix: Text = "",
         signer: str | None = None,
         party: str | None = None,
-    ) -> "AsyncEvents":
-        """Follows the executed transactions from sequence `start` up to, but excluding, `end`."""
+    ) -> AsyncStream[Event, int]:
+        """Like `Client.events`."""
+        request = {"from": start, "end": end, "prefix": prefix, "signer": signer, "party": party}
+        return self._connection.follow("events", request, Event._of)
 
-        async def connect() -> Events:
-            client = await self._connected()
-            return client.events(start, end, prefix=prefix, signer=signer, party=party)
+    async def create_space(
+        self,
+        prefix: Text,
+        writers: Iterable[str],
+        *,
+        mode: Literal["change", "grow", "once"] = "change",
+        keep_versions: int = 0,
+        keep_seconds: int = 0,
+        forgettable: bool = False,
+        rules: Mapping[str, str] | None = None,
+        readers: Iterable[str] | None = None,
+        hide_keys: bool = False,
+        id: str | None = None,
+    ) -> Written:
+        """Creates a space that the signer owns.
 
-        stream = AsyncEvents(connect, start)
-        self._streams.add(stream)
-        return stream
+        `rules` maps messages to expressions. With `readers`, the space is confidential, and the
+        signer is a reader too.
+        """
+        return await self._write(
+            "create_space",
+            prefix=prefix,
+            writers=names(writers),
+            mode=mode,
+            keep_versions=keep_versions,
+            keep_seconds=keep_seconds,
+            forgettable=forgettable,
+            rules=None if rules is None else arguments.rule_set(rules),
+            readers=None if readers is None else names(readers),
+            hide_keys=hide_keys,
+            id=id,
+        )
 
+    async def spaces(self, prefix: Text = "") -> builtins.list[Space]:
+        """Returns the spaces that overlap `prefix`."""
+        return await self._query("spaces", prefix)
 
-class AsyncListing(Generic[T]):
-    """A `Listing` for `async for`, with the same `first`, `height`, `event` and `closed`."""
+    async def closings(self, prefix: Text = "") -> builtins.list[Closing]:
+        """Returns the closed prefixes that overlap `prefix`."""
+        return await self._query("closings", prefix)
 
-    def __init__(self, client: AsyncClient, listing: Listing[T]) -> None:
-        self._client, self._listing = client, listing
-        self.first, self.height, self.event = listing.first, listing.height, listing.event
-        self.closed = listing.closed
+    async def rules(self, prefix: Text, at: Moment | None = None) -> FoundRules:
+        """Returns the rules that the space with exactly this prefix has, or had at a moment."""
+        found: list[FoundRules] = await self._query("rules", prefix, at=arguments.moment(at))
+        return found[0]
 
-    def __aiter__(self) -> AsyncIterator[T]:
-        return (item async for page in self.pages() for item in page.items)
+    async def set_rules(
+        self,
+        prefix: Text,
+        rules: Mapping[str, str],
+        *,
+        replaces: int | None = None,
+        id: str | None = None,
+    ) -> Written:
+        """Replaces all rules of a space, if its rule set still has the number `replaces`."""
+        listed = arguments.rule_set(rules)
+        return await self._write("set_rules", prefix=prefix, rules=listed, replaces=replaces, id=id)
 
-    async def pages(self) -> AsyncIterator[Page[T]]:
-        """Yields the pages, each with its proof."""
-        pages = self._listing.pages()
-        page = next(pages)
-        yield page
-        while page.next is not None:
-            page = await self._client._run(pages.__next__)
-            yield page
+    async def provenance(self, key: Text, version: int | None = None) -> Provenance | None:
+        """Returns one stored version of `key` with its signers and rules, if there is one."""
+        return next(iter(await self._query("provenance", key, version=version)), None)
 
+    async def propose(
+        self,
+        parties: Iterable[str],
+        changes: Values,
+        *,
+        if_value: Values | None = None,
+        if_version: Versions | None = None,
+        lifetime: timedelta = timedelta(days=7),
+        title: str | None = None,
+        id: str | None = None,
+    ) -> Proposed:
+        """Records a transaction for `parties` to accept. The proposer counts as having accepted."""
+        proposed = await self._connection.call(
+            "propose",
+            parties=names(parties),
+            **arguments.transaction(changes, if_value, if_version),
+            seconds=int(lifetime.total_seconds()),
+            title=title,
+            id=id,
+            with_receipt=True,
+        )
+        return Proposed(self._connection, proposed)
 
-class PendingListing(Generic[T]):
-    """A query that has not been sent yet. Await it to get its `AsyncListing`, or iterate."""
+    async def accept(self, agreement: str, *, id: str | None = None) -> Accepted:
+        """Accepts an agreement. Raises `ConfidentialError` if its terms do not decrypt."""
+        accepted = await self._connection.call("accept", agreement=agreement, id=id)
+        return Accepted(self._connection, accepted)
 
-    def __init__(self, start: Callable[[], Coroutine[Any, Any, AsyncListing[T]]]) -> None:
-        self._start = start
+    async def accept_update(self, agreement: str, *, id: str | None = None) -> Accepted:
+        """Like `accept`, but also accepts an agreement that has an `update`.
 
-    def __await__(self) -> Generator[Any, None, AsyncListing[T]]:
-        return self._start().__await__()
+        It is a separate method so that a program which checks only `transaction` accepts no update.
+        """
+        accepted = await self._connection.call(
+            "accept", agreement=agreement, id=id, allows_update=True
+        )
+        return Accepted(self._connection, accepted)
 
-    def __aiter__(self) -> AsyncIterator[T]:
-        return (item async for page in self.pages() for item in page.items)
+    async def reject(self, agreement: str, *, id: str | None = None) -> Written:
+        """Closes an open agreement, as one of its parties or as its proposer."""
+        return await self._write("reject", agreement=agreement, id=id)
 
-    async def pages(self) -> AsyncIterator[Page[T]]:
-        """Yields the pages, each with its proof."""
-        async for page in (await self).pages():
-            yield page
+    async def agreement(self, agreement: str) -> Proposal | None:
+        """Returns the agreement with this id, or None if the ledger has none."""
+        found = await self._connection.call("agreement", agreement=agreement)
+        return Proposal._of(found) if found else None
 
+    async def agreements(self, member: str) -> builtins.list[Proposal]:
+        """Returns the open agreements in which a member or one of its clients takes part."""
+        return [*map(Proposal._of, await self._connection.call("agreements", member=member))]
 
-class AsyncEvents(AsyncStream[Event, int]):
-    """Like `Events`, but for `async for` and `async with`."""
+    async def announce_reading_key(self) -> None:
+        """Publishes this key's reading key, if it has none yet, so that it can become a reader."""
+        await self._connection.call("announce_reading_key")
 
+    async def confidential_space(self, key: Text) -> ConfidentialSpace | None:
+        """Returns the readers and the epoch of the confidential space that contains `key`."""
+        return next(iter(await self._query("confidential", key)), None)
 
-class AsyncFeed(AsyncStream[Change, str]):
-    """Like `Feed`, but for `async for` and `async with`."""
+    async def change_readers(
+        self,
+        prefix: Text,
+        *,
+        add: Iterable[str] = (),
+        remove: Iterable[str] = (),
+        from_now: bool = False,
+        new_epoch: bool = False,
+    ) -> Written:
+        """Adds and removes readers. With `from_now`, a new reader cannot read earlier values."""
+        return await self._write(
+            "change_readers",
+            prefix=prefix,
+            add=names(add),
+            remove=names(remove),
+            from_now=from_now,
+            new_epoch=new_epoch,
+        )
+
+    async def trust_space(self, prefix: Text) -> None:
+        """Accepts a confidential space as it is now, after the error `changed`."""
+        await self._connection.call("trust_space", prefix=prefix)
+
+    async def disclose(self, key: Text, version: int | None = None) -> Disclosed:
+        """Returns one version of a confidential value, with a `file` that shows it to anyone."""
+        disclosed = await self._connection.call("disclose", key=key, version=version)
+        return (await self._fetch_genesis()).check_disclosure(disclosed["file"])
+
+    async def _fetch_genesis(self) -> Genesis:
+        if not self._genesis:
+            self._genesis = Genesis(json.loads((await self._connection.call("connect"))["genesis"]))
+        return self._genesis
+
+    async def _write(self, method: str, **request: object) -> Written:
+        return Written(self._connection, await self._connection.call(method, **request))
+
+    async def _query(self, name: str, key: Text, **options: object) -> builtins.list[Any]:
+        """Returns the items of all pages. The verifier reads them from the proofs."""
+        genesis = await self._fetch_genesis()
+        items: list[Any] = []
+        request = options | {"name": name, "key": key}
+        while True:
+            answer = await self._connection.call("query", **request)
+            page = genesis.check(answer["proof"])
+            assert isinstance(page, Page)
+            items += page.items
+            if not answer["next"]:
+                return items
+            request = {"next": answer["next"]}

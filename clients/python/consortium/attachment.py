@@ -39,12 +39,6 @@ class Attachment:
     """The forgettable value, or the row as a JSON object of its stored fields."""
 
 
-def attach(file: str, content: bytes) -> str:
-    """Adds `content` to the text of a proof file."""
-    rest = file.encode().removeprefix(OPENING)
-    return (OPENING + FIELD + content.hex().encode() + END + rest).decode()
-
-
 def detach(given: dict[str, Any] | Text) -> tuple[dict[str, Any] | Text, bytes | None]:
     """Splits a file or its parsed JSON into an ordinary proof and the unverified attachment."""
     rest: dict[str, Any] | Text

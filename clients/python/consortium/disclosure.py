@@ -5,7 +5,6 @@ an auditor needs nothing beyond the standard library.
 """
 
 import hmac
-import re
 import struct
 from dataclasses import dataclass
 from typing import Self
@@ -26,12 +25,10 @@ LENGTHS = struct.Struct("<HI")
 GCM_TAG_BYTES = 16
 ENVELOPE_SALT = bytes(32)
 """The salt of an envelope's stand-in in a forgettable space. The envelope has its own."""
-SEALED_STAND_IN = re.compile(b"(forgettable:[0-9a-f]{64})@([1-9][0-9]{0,9})")
-"""What an operation has in place of such an envelope: its stand-in and its epoch."""
 
 
 class ConfidentialError(Error):
-    """A confidential value cannot be sealed or opened. docs/use/python.md lists the codes."""
+    """A confidential value cannot be sealed or opened. docs/use/confidential.md has the codes."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -73,14 +70,6 @@ def is_envelope(value: bytes) -> bool:
     """Returns whether `value` has the form of an envelope."""
     body = len(value) - HEADER.size - GCM_TAG_BYTES
     return body > 0 and padded(body) == body and value[0] in (VISIBLE, HIDDEN)
-
-
-def sealed_epoch(value: bytes | None) -> int | None:
-    """Returns the epoch of an encrypted value in an operation, or None for any other value."""
-    if value and is_envelope(value):
-        return Header.read(value).epoch
-    found = SEALED_STAND_IN.fullmatch(value or b"")
-    return int(found[2]) if found and int(found[2]) < 2**32 else None
 
 
 @dataclass(frozen=True)

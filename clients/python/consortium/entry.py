@@ -1,14 +1,24 @@
-"""What the calls on entries return. See docs/use/entries.md."""
+"""What reads return. See docs/use/entries.md."""
 
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, Self
 
-from .errors import Error
+from . import records
+from .encoding import time_of
 from .exact_json import parse_json
-from .private_fields import groups_in
-from .results import Result
+from .native import Fields, exception
 
 Content = Literal["value", "absent", "forgotten", "unreadable", "closed", "withheld"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Breach:
+    """A private rule that a version of a record breaks, or that could not be checked."""
+
+    version: int | None
+    message: str
+    is_unchecked: bool
+    signers: tuple[str, ...]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,13 +46,31 @@ class Entry:
     """The public key that signed the write, which is the proposer's if an agreement made it."""
     signers: tuple[str, ...] = ()
     """The names of all who signed the write. A key without a name is not listed."""
+    hidden_fields: dict[str, str] = field(default_factory=dict, hash=False)
+    """The private fields that the value lacks, each with the reason."""
+    breach: Breach | None = None
     _value: bytes | None = field(default=None, repr=False)
-    _is_undelivered: bool = field(default=False, repr=False)
 
-    @property
-    def private_groups(self) -> dict[str, tuple[str, ...]]:
-        """The companies that can read each group of private fields, which the value lacks."""
-        return groups_in(self._value) if self._value else {}
+    @classmethod
+    def _of(cls, found: Fields) -> Self:
+        facts = (
+            "key",
+            "stored_key",
+            "content",
+            "problem",
+            "version",
+            "height",
+            "time_us",
+            "client",
+        )
+        breach = found["breach"]
+        return cls(
+            **{name: found[name] for name in facts},
+            signers=tuple(found["signers"]),
+            hidden_fields={hidden["name"]: hidden["reason"] for hidden in found["hidden_fields"]},
+            breach=breach and Breach(**breach | {"signers": tuple(breach["signers"])}),
+            _value=found["value"],
+        )
 
     def value(self) -> bytes | None:
         """Returns the plain value, or None if the key is absent.
@@ -50,9 +78,13 @@ class Entry:
         Raises `NoValue` for any other content, so that a value which cannot be read is never
         mistaken for a missing one.
         """
-        if self.content not in ("value", "absent"):
-            raise NoValue(self)
-        return self._value
+        if self.content in ("value", "absent"):
+            return self._value
+        why = f": {self.problem}" if self.problem else ""
+        message = f"the entry {self.key!r} is {self.content}{why}"
+        raise exception(
+            {"kind": "no_value", "code": self.content, "message": message, "key": self.key}
+        )
 
     def text(self) -> str | None:
         """Like `value`, but decodes UTF-8. Raises `ValueError` if that fails."""
@@ -80,6 +112,8 @@ class Reload:
     """
 
     prefix: bytes
+    is_one_key: bool = False
+    """Whether only the key `prefix` itself is meant."""
 
 
 @dataclass(frozen=True)
@@ -94,30 +128,31 @@ class EntryProof:
 
 
 @dataclass(frozen=True)
-class Written:
-    """A write that has succeeded."""
+class Found:
+    """The current value of a key, from `Client.get`. `value` is None if the key is absent."""
 
-    result: Result | None
-    """The verified result, or None if an earlier attempt with the same id has succeeded so long
-    ago that the members have pruned it."""
-    is_key_unchecked: bool = False
-    """Whether this is the erasure of a closed key that no member serves. The ledger accepts any
-    such erasure, so check in an archive that the key was not mistyped."""
-
-    @property
-    def height(self) -> int | None:
-        """The height of the write's block, if there is a result."""
-        return self.result.height if self.result else None
+    value: bytes | None
+    height: int | None
+    proof: dict[str, Any] | None = field(repr=False)
+    """It is None for a confidential value, and if the members withhold it from a prefix's token."""
 
 
-class NoValue(Error):
-    """The call needs the value of `entry`, or a proof of its content, and there is none."""
-
-    def __init__(self, entry: Entry) -> None:
-        why = f": {entry.problem}" if entry.problem else ""
-        super().__init__(f"the entry {entry.key!r} is {entry.content}{why}")
-        self.entry = entry
+def change_of(change: Fields) -> Entry | Reload:
+    if change.get("entry"):
+        return Entry._of(change["entry"])
+    return Reload(change["reload"], change["is_one_key"])
 
 
-class OwnValueMissing(NoValue):
-    """An earlier attempt of the write has executed, but its value has not reached the members."""
+def version_of(found: Fields) -> records.Entry:
+    """Returns an entry in the form that the verifier gives to the items of a page."""
+    content: str = found["content"]
+    if content == "closed":
+        raise exception(found["error"] | {"kind": "refused"})
+
+    state = {"value": "present", "absent": "deleted"}.get(content, content)
+    if content == "unreadable" and found["version"] is None:
+        state = "not_kept"
+    time = None if found["time_us"] is None else time_of(found["time_us"])
+    signer = ",".join(found["signers"]) or None
+    facts = found["version"], found["height"], time, found["client"], signer
+    return records.Entry(found["key"], state, found["value"], *facts)

@@ -1,180 +1,105 @@
 """The exceptions of this package, and what each one says about the state of the ledger."""
 
-import inspect
-import re
-import warnings
-from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Sequence
 
 from .invisible import printable
-from .results import Result
 
 
 class Error(Exception):
-    """The base of all exceptions here, except those for invalid arguments and unreadable files."""
+    """The base of all exceptions here, except `ValueError` and `TypeError` for wrong arguments."""
+
+    code: str = "other"
+    """The name of the cause, such as `denied`. Branch on this, and not on the message."""
+    key: bytes | None = None
+    """The key at which the call has failed, if one key is at fault and it is known."""
 
     def __str__(self) -> str:
         # Messages quote members and other users, whose text must not control a terminal.
         return printable(super().__str__())
 
     def __reduce__(self) -> tuple[object, ...]:
-        # By default, unpickling calls `__init__(*self.args)`, which does not fit the subclasses.
+        # By default, unpickling calls `__init__(*self.args)`, which does not fit all subclasses.
         return restore, (type(self), self.args), self.__dict__
 
 
 def restore(kind: type[Error], args: tuple[object, ...]) -> Error:
     """Recreates a pickled error without calling its constructor."""
-    return kind.__new__(kind, *args)
+    error = kind.__new__(kind)
+    error.args = args
+    return error
 
 
 class ProofError(Error):
     """A proof is invalid, or does not answer the request. Its source is at fault."""
 
+    code = "unproved"
+
 
 class Refused(Error):
-    """The request was not accepted. `code` is the HTTP API's error code, such as `pruned`."""
+    """The request was not accepted. Most codes are those of the HTTP API, such as `pruned`."""
 
-    retry_after = 0.0
-    """The seconds after which a retry may succeed."""
-
-    def __init__(self, status: int, code: str, message: str) -> None:
-        super().__init__(f"{code}: {message}")
-        self.status, self.code = status, code
+    field: str | None = None
+    """The field of the record that is at fault, if there is one."""
+    retry_after_ms: int | None = None
+    """The time after which a retry may succeed."""
 
 
 class AccessError(Error):
     """Too few members are left, because the others rejected the credentials or failed TLS.
 
-    `causes` says for each of those members' URLs what went wrong. `code` is the most common cause:
-    `unauthenticated` (a missing, unknown, expired or revoked credential), `forbidden` (a missing
-    scope), `proof_withheld` (the proof would show keys outside the scope), `proxy_too_large` (the
-    request exceeds a proxy's body limit) or `tls`. After a write, `signed` has the transaction if
-    it was sent to any member.
+    `code` is `unauthenticated` (a missing, unknown, expired or revoked credential), `forbidden` (a
+    missing scope), `proof_withheld` (the proof would show keys outside the scope),
+    `proxy_too_large` (the request exceeds a proxy's body limit) or `tls`.
     """
-
-    signed: bytes | None = None
-
-    def __init__(self, code: str, causes: dict[str, str]) -> None:
-        urls: dict[str, list[str]] = {}
-        for url, cause in causes.items():
-            urls.setdefault(cause, []).append(url)
-        each = "; ".join(f"{', '.join(those)}: {cause}" for cause, those in urls.items())
-        super().__init__(f"{code}: {each}")
-        self.code, self.causes = code, causes
 
 
 class Rejected(Error):
     """A transaction is recorded in a block, but changed nothing. `code` says why: `denied`, ..."""
 
-    key: bytes | None = None
-    """The key at which a transaction or an agreement failed, if it could be found out."""
-
-    def __init__(self, result: Result) -> None:
-        has_reason = result.code == 3 or 6 <= result.code < 256
-        why = result.value.decode(errors="replace") if has_reason else ""
-        super().__init__(f"{result.code_name}: {why}" if why else result.code_name)
-        self.result, self.code = result, result.code_name
-
-    @property
-    def rule(self) -> str | None:
-        """The message of the business rule that rejected it, if `code` is `rule`."""
-        return rule_in(self.code, self.result.value)
+    height: int | None = None
+    """The height of that block."""
+    rule: str | None = None
+    """The message of the business rule that rejected it, if `code` is `rule`."""
 
 
 class Unreachable(Error):
-    """The call timed out, or a write lost access to the members after it had been sent.
-
-    A write may still execute, so retry it with `Client.send(signed)`.
-    """
-
-    signed: bytes | None = None
+    """The call timed out or was stopped. A write may still execute, so repeat it with its id."""
 
 
 class NotCurrent(Unreachable):
-    """No quorum has confirmed that a read has the newest state, so it returned nothing.
+    """No quorum has confirmed that a read has the newest state, so it returned nothing."""
 
-    `height` is that of the newest proved state, if there is one. A read `at` that height needs no
-    quorum.
-    """
-
-    code = "not_current"
-
-    def __init__(self, details: str, height: int | None = None) -> None:
-        super().__init__(f"no quorum has confirmed that the answer is current ({details})")
-        self.height = height
+    height: int | None = None
+    """The height of the newest proved state, if there is one. A read `at` it needs no quorum."""
 
 
 class Incomplete(Error):
-    """Some puts of `put_many` failed. `results` has each put's result or error, in order."""
+    """Some puts of `put_many` failed. `results` has each put's `Written` or error, in order."""
 
-    def __init__(self, results: list[Result | Error]) -> None:
-        errors = [it for it in results if isinstance(it, Error)]
+    def __init__(self, results: Sequence[object]) -> None:
+        errors = [result for result in results if isinstance(result, Exception)]
         super().__init__(f"{len(errors)} of {len(results)} puts failed, the first with {errors[0]}")
         self.results = results
 
 
-class Forgotten(Error):
+class NoValue(Error):
+    """The call needs a value or its proof, and there is none. `code` is the entry's content."""
+
+
+class Forgotten(NoValue):
     """The owner of the space has erased this value."""
 
 
 class ProofHasNeighbours(Error):
     """A proof file would also show other records, because their page is from before format 7."""
 
-    def __init__(self) -> None:
-        super().__init__(
-            "the proof would also show other records that the ledger stores next to this one. "
-            "Move the ledger to format 7, or use with_neighbours if the recipient may see them"
-        )
 
-
-class UnusableHome(Error, OSError):
-    """The client cannot keep its files."""
-
-
-class EpochWarning(UserWarning):
-    """A confidential write met a new epoch. A removed reader can open the rejected attempt."""
+class UnusableFile(Error, OSError):
+    """The client cannot read a key or its credentials, or cannot keep its files."""
 
 
 class SigningWarning(UserWarning):
-    """An operation that is about to be signed may not do what it seems to do."""
-
-
-def maybe_executed(cause: AccessError) -> Unreachable:
-    """Returns the error for a write that lost access after a member may have accepted it."""
-    error = Unreachable(f"the write may have executed, but has no proof yet ({cause})")
-    error.signed, error.__cause__ = cause.signed, cause
-    return error
-
-
-@contextmanager
-def writing_in(folder: Path) -> Iterator[None]:
-    """Explains a failure to write in `folder`, which is a part of the client's home directory."""
-    try:
-        yield
-    except OSError as error:
-        advice = "set CONSORTIUM_HOME or `home` to a directory in which this user can write"
-        what = f"cannot keep the client's files in {folder} ({error.strerror})"
-        raise UnusableHome(f"{what}; {advice}") from error
-
-
-def warn_signer(message: str) -> None:
-    warn_caller(message, SigningWarning)
-
-
-def warn_caller(message: str, category: type[Warning]) -> None:
-    """Issues a warning for the line that has called into this package."""
-    frame, level = inspect.currentframe(), 1
-    while frame and frame.f_globals.get("__package__") == __package__:
-        frame, level = frame.f_back, level + 1
-    warnings.warn(message, category, level)
-
-
-def rule_in(code: str, result: bytes) -> str | None:
-    """Returns the message of the rule that a result names, if it is a rejection by a rule."""
-    rejection = rb'space .*?: rule "([^"]*)" (?:is not met\Z|failed: )'
-    found = re.match(rejection, result, re.DOTALL) if code == "rule" else None
-    return found[1].decode(errors="replace") if found else None
+    """An operation that was signed may not do what it seems to do."""
 
 
 def need(holds: object, what: str) -> None:

@@ -21,7 +21,3 @@ def printable(text: str | bytes) -> str:
     """
     data = text.encode(errors="backslashreplace") if isinstance(text, str) else text
     return INVISIBLE.sub(lambda it: ascii(it[0])[1:-1], data.decode(errors="backslashreplace"))
-
-
-def quoted(key: bytes) -> str:
-    return f"'{printable(key)}'"

@@ -1,68 +1,103 @@
-"""Iterates over the pages of a query, and opens their confidential entries."""
+"""The entries under a prefix, or the versions of a key, as one state of the ledger has them."""
 
-from collections.abc import Iterator
-from dataclasses import replace
-from datetime import datetime
-from typing import Generic, TypeVar
+import json
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from dataclasses import dataclass, field, replace
+from typing import Any, Generic, TypeVar
 
-from .answers import Closing
-from .closed import closing_of
-from .errors import Refused, Unreachable
-from .interface import ClientInterface
-from .opening import Opener
-from .proofs import Page
-from .records import Query
+from .connection import Connection
+from .native import Blocking, Fields, complete, finish, start
 
 T = TypeVar("T")
 
 
-class Listing(Generic[T]):
-    """The results of a query. Pages are fetched on demand, and all show the same state."""
+@dataclass(frozen=True)
+class FirstPage(Generic[T]):
+    items: tuple[T, ...]
+    proof: dict[str, Any] | None = field(repr=False)
+    """The proof of the stored keys and values, if the listing is from a `Client` itself."""
 
-    def __init__(self, client: ClientInterface, query: Query, skips_closed: bool = False) -> None:
-        self._client, self._query, self._opener = client, query, Opener(client)
-        self._skips_closed = skips_closed
-        self.closed: list[Closing] = []
-        """The closed prefixes that have been skipped so far. Their keys still exist."""
-        stored = client.page(self._opener.stored_query(query))
-        self.first: Page[T] = self._opener.page(stored, query)
-        self.height = self.first.height
-        self.event = self.first.event
-        """The first event after this state. Follow from here to keep a copy up to date."""
+
+@dataclass(frozen=True)
+class PendingListing(Generic[T]):
+    """A listing that has not been requested yet. Await it to get its position, or iterate."""
+
+    _connection: Connection = field(repr=False)
+    _method: str
+    _arguments: Fields = field(repr=False)
+    _convert: Callable[[Fields], T] = field(repr=False)
+
+    def __await__(self) -> Generator[Any, None, "AsyncListing[T]"]:
+        return self._open().__await__()
+
+    async def __aiter__(self) -> AsyncIterator[T]:
+        async for item in await self:
+            yield item
+
+    async def _open(self) -> "AsyncListing[T]":
+        opened = await self._connection.call(self._method, **self._arguments)
+        first = await self._next_page(opened)
+        return AsyncListing(self, opened, first or {"entries": []})
+
+    async def _next_page(self, opened: Fields) -> Fields | None:
+        request = start(opened["stream"], "next", {})
+        page: Fields | None = await complete(request, self._connection.wait)
+        return page
+
+
+class AsyncListing(Generic[T]):
+    """A `Listing` for `async for`."""
+
+    def __init__(self, request: PendingListing[T], opened: Fields, first: Fields) -> None:
+        self.position: str = opened["position"]
+        self.event: int = opened["sequence"]
+        self.height: int = opened["height"]
+        self._request = request
+        self._first = first
+        self._unread: Fields | None = opened
+
+    @property
+    def first(self) -> FirstPage[T]:
+        items = tuple(map(self._request._convert, self._first["entries"]))
+        proof = self._first.get("proof")
+        return FirstPage(items, json.loads(proof) if proof else None)
+
+    async def __aiter__(self) -> AsyncIterator[T]:
+        opened, self._unread = self._unread, None
+        if not opened:
+            # The pages are not kept, so a further iteration reads the same state again.
+            at = self._request._arguments.get("at") or {"height": self.height}
+            arguments = self._request._arguments | {"at": at}
+            async for item in replace(self._request, _arguments=arguments):
+                yield item
+            return
+
+        page: Fields | None = self._first
+        while page:
+            for entry in page["entries"]:
+                yield self._request._convert(entry)
+            page = await self._request._next_page(opened)
+
+
+class Listing(Blocking[AsyncListing[T]]):
+    """Items that are fetched page by page, all from the same state."""
+
+    def __init__(self, request: PendingListing[T]) -> None:
+        super().__init__(finish(request))
+        self.position = self._inner.position
+        """From here, `follow` and `changes` give every change after this listing."""
+        self.event = self._inner.event
+        """The first event after this state."""
+        self.height = self._inner.height
+
+    @property
+    def first(self) -> FirstPage[T]:
+        return self._inner.first
 
     def __iter__(self) -> Iterator[T]:
-        return (item for page in self.pages() for item in page.items)
-
-    def pages(self) -> Iterator[Page[T]]:
-        """Yields the pages, each with its proof."""
-        page = self.first
-        yield page
-        while page.next is not None:
-            query = replace(page.query, start=page.next, version=page.next_version)
+        items = aiter(self._inner)
+        while True:
             try:
-                page = self._continue(query, page.height)
-            except Refused as error:
-                if not self._skips_closed:
-                    raise
-                closing, _ = closing_of(self._client, query, error)
-                if closing.end is None:
-                    raise
-                if closing not in self.closed:
-                    self.closed.append(closing)
-                page = self._continue(replace(query, start=closing.end, version=None), page.height)
-            yield self._opener.page(page, self._query)
-
-    def _continue(self, query: Query, state: int) -> Page[T]:
-        return continuation(self._client, query, self.first, state)
-
-
-def continuation(client: ClientInterface, query: Query, first: Page[T], state: int) -> Page[T]:
-    """Returns a later page of the results that began with `first`, from the state at `state`."""
-    try:
-        return client.page(query, state)
-    except (Refused, Unreachable):
-        # No member retains that state any more, so read it from a later state's history.
-        is_ahead = isinstance(query.at, datetime) and query.at > first.time
-        if query.name in ("list", "diff", "histories") and (query.at is None or is_ahead):
-            query = replace(query, at=first.height)
-        return client.page(query)
+                yield finish(anext(items))
+            except StopAsyncIteration:
+                return

@@ -1,39 +1,23 @@
 """Decodes operations of the applications `kv` and `records` into the JSON that members show.
 
-The client uses this to compare an event with the operation that was actually signed, and to find
-the values that must stay out of a forgettable space. See docs/reference/records.md for the bytes.
+The verifier uses this to find what a transaction or an agreement writes. See
+docs/reference/records.md for the bytes.
 """
 
 import re
 from collections.abc import Callable
 from typing import Any
 
-from .encoding import Reader, Text, part
+from .encoding import Reader
 from .errors import ProofError, need
 from .records import MODES
 
 PUT, GET, DELETE, CAS, RAW = 1, 2, 3, 4, 5
 TRANSACT, CREATE_SPACE, CHANGE_SPACE, FORGET, REMOVE_SPACE = 0x10, 0x11, 0x12, 0x13, 0x14
 STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
-SIZE_CLASSES_KIB = (4, 16, 64)
-FORGETTABLE_BYTES_MAX = 128 << 10
 
 Operation = dict[str, dict[str, Any]]
 """An operation in the shape of its JSON, but with keys and values as bytes."""
-
-
-def encode_put(key: Text, value: Text) -> bytes:
-    return bytes([PUT]) + part(key) + part(value)
-
-
-def encode_sized_put(key: Text, stand_in: bytes, value_bytes: int) -> bytes:
-    """Encodes the put of a stand-in, with the size class of its value."""
-    for kib in SIZE_CLASSES_KIB:
-        if value_bytes <= kib << 10:
-            condition = part(f"_size/{kib}k/kv") + b"\0"
-            change = part(key) + b"\1" + part(stand_in)
-            return bytes([TRANSACT]) + b"\1\0" + condition + b"\1\0" + change
-    return encode_put(key, stand_in)
 
 
 def read_operation(data: bytes, application: str) -> Operation | None:
@@ -118,37 +102,3 @@ def read_space_change(r: Reader) -> dict[str, Any]:
         "keep_seconds": r.u(32) if r.flag() else None,
     }
     return {name: value for name, value in fields.items() if value is not None}
-
-
-def steps_of(operation: Operation) -> list[dict[str, Any]]:
-    """Returns the fields of each condition and change of a transaction, or of a plain operation."""
-    [(name, fields)] = operation.items()
-    if name != "transact":
-        return [fields]
-    return [inner for step in fields.get("if", []) + fields["do"] for inner in step.values()]
-
-
-def keys_of(operation: Operation) -> list[bytes]:
-    """Returns the keys and prefixes that an operation names."""
-    return [
-        step[name] for step in steps_of(operation) for name in ("key", "prefix") if name in step
-    ]
-
-
-def to_json(operation: Operation) -> Operation:
-    """Writes keys and values as text if all of them are UTF-8, and otherwise as hex."""
-
-    def write(value: Any, encode: Callable[[bytes], str]) -> Any:
-        if isinstance(value, dict):
-            return {name: write(inner, encode) for name, inner in value.items()}
-        if isinstance(value, list):
-            return [write(item, encode) for item in value]
-        return encode(value) if isinstance(value, bytes) else value
-
-    [(name, fields)] = operation.items()
-    try:
-        if name == "put":
-            return {name: {field: it.decode() for field, it in fields.items()}}
-        return {name: write(fields, bytes.decode)}
-    except UnicodeDecodeError:
-        return {name: write(fields, bytes.hex) | {"encoding": "hex"}}

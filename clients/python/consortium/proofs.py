@@ -15,7 +15,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import lru_cache
-from itertools import pairwise
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from .answers import Provenance, answer
@@ -61,14 +60,6 @@ class Value:
     height: int
     time: datetime
     proof: Json = field(repr=False)
-
-    @property
-    def is_proved(self) -> bool:
-        """False for an absent or closed key that f + 1 members reported to a token for a prefix.
-
-        In that case `proof` is empty, and `time` is when they did so, by this machine's clock.
-        """
-        return bool(self.proof)
 
 
 @dataclass(frozen=True)
@@ -147,6 +138,7 @@ class Genesis:
     """A ledger's genesis document, which is the root of trust. It caches verified views."""
 
     def __init__(self, document: Json) -> None:
+        self.document = document
         try:
             self.chain = chain_of(document)
             self.parameters: Json = PARAMETERS | document.get("parameters", {})
@@ -154,17 +146,11 @@ class Genesis:
             later = re.match("format-([0-9]+)/", self.parameters["committee_engine"])
             self.format: int = int(later[1]) if later else document["version"]
             """The format with which the ledger was founded."""
-            self.has_older_data = self.format < 3 or bool(document.get("successor_of"))
-            """Whether data may be from before format 3, when `_private/` was not reserved."""
-            older = document.get("successor_of")
-            self.predecessor = fixed(older["chain"]) if older else None
-            """The chain id of the ledger that this one succeeds."""
             founders = document["founders"]
             keys = [
                 fixed(it["consensus"]["key"]) if it.get("consensus") else None for it in founders
             ]
             members = [digest("member", fixed(it["identity"])) for it in founders]
-            self.founders = {fixed(it["identity"]).hex(): it["name"] for it in founders}
             body, receipts = digest("body", b"\1\0" + self.chain), hashlib.sha256().digest()
             header = b"\1" + self.chain + bytes(48) + body + bytes(8) + receipts + bytes(33)
             header += u(64, document["founded_us"]) + bytes(80)
@@ -178,11 +164,6 @@ class Genesis:
         """Reads a `genesis.json` file."""
         with open(path, "rb") as file:
             return cls(parse_json(file.read()))
-
-    @property
-    def seats(self) -> int:
-        """The size of the newest committee that has been verified."""
-        return len(self._views[-1].keys)
 
     def check(self, proof: Json | Text) -> Result | Value | Page[Any]:
         """Verifies a proof and returns what it proves. Raises `ProofError` if it is invalid.
@@ -203,7 +184,7 @@ class Genesis:
                 not (isinstance(shown, Value) and may_be_closed(shown)),
                 "the proof does not show that the key is absent, because the key may be closed",
             )
-        # This is how `Client.get` proves that a key is absent.
+        # This is how a client proves that a key is absent.
         is_get = isinstance(shown, Page) and shown.query == Query("record", shown.query.key)
         if isinstance(shown, Page) and is_get and not shown.items and self.format >= 4:
             return value_in(shown)
@@ -224,18 +205,6 @@ class Genesis:
         if isinstance(shown, Page):
             return verify(data, listed_in(shown.items))
         return verify(data, [(shown.key, shown.value)])
-
-    def _check_without_steps(self, short: Json) -> Result | Value | Page[Any]:
-        """Like `check`, for a well-formed proof that lacks its steps, all of which are known."""
-        with malformed_is_invalid():
-            header = self._certified_without_steps(short)
-            return self._shown(self._with_steps(short), header)
-
-    def _with_steps(self, short: Json) -> Json:
-        """Returns a proof with the known steps to its view, at their place in a proof file."""
-        steps = [it.step for it in self._views[1 : short["header"]["view"] + 1]]
-        head = {name: short[name] for name in ("proof", "header", "certificate")}
-        return head | ({"views": steps} if steps else {}) | short
 
     def _shown(self, proof: Json, header: Header) -> Result | Value | Page[Any]:
         """Returns what a proof shows, given its certified header."""
@@ -307,15 +276,6 @@ class Genesis:
                     # Two members may have certificates with different signers for the same block.
                     other = follow(self.chain, number, views[number - 1], step)
                     need(other.opened == views[number].opened, "the view chain has forked")
-
-    def _extend(self, first: int, steps: list[str]) -> None:
-        """Verifies and remembers the new ones among `steps`, which begin at the view `first`."""
-        while (number := len(self._views)) < first + len(steps):
-            # The lock is released between steps, so that a long chain holds up no other call.
-            with self._lock:
-                if number == len(self._views):
-                    step = steps[number - first]
-                    self._views.append(follow(self.chain, number, self._views[-1], step))
 
     def certified(self, proof: Json) -> Header:
         """Returns the `header` of a proof after verifying its `certificate` and `views`."""
@@ -416,14 +376,6 @@ def header_of(given: Json) -> Header:
 @lru_cache(maxsize=16)
 def header_in(encoded: bytes) -> Header:
     return read_header(Reader(encoded))
-
-
-def linked_headers(given: list[Json]) -> list[Header]:
-    """Parses consecutive headers. A certificate for the last one then covers them all."""
-    headers = [header_of(it) for it in given]
-    for before, header in pairwise(headers):
-        need(header.previous == before.digest, "the headers are not a chain")
-    return headers
 
 
 def read_header(r: Reader) -> Header:

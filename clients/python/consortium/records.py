@@ -1,4 +1,4 @@
-"""Encodes queries of the application `records`, and replays them on the pages of a proof.
+"""Decodes queries of the application `records`, and replays them on the pages of a proof.
 
 The proof of a query contains no results. It contains the parts of the Merkle tree that the member
 read, and the client runs the same query on them, so a member cannot omit a row between two others.
@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from typing import Any, NamedTuple, Self
 
 from .crypto import digest
-from .disclosure import KEY_BYTES_MAX, ConfidentialError
+from .disclosure import KEY_BYTES_MAX
 from .encoding import EPOCH, Reader, part, time_of, u
 from .errors import ProofError, need
 from .tree import Missing, Row, Tree
@@ -53,11 +53,6 @@ class Entry:
     If an agreement wrote this version, these are all its signers, separated by commas.
     """
 
-    @property
-    def error(self) -> ConfidentialError | None:
-        """Why this version of a confidential value is `unreadable`."""
-        return None
-
 
 @dataclass(frozen=True)
 class Difference:
@@ -81,7 +76,6 @@ class Space:
     forgettable: bool
 
 
-Item = Entry | Difference | Space
 Next = bytes | int | None
 
 
@@ -121,44 +115,6 @@ class Query:
             "histories",
         )
         return self.key if reads_entries else None
-
-    def to_bytes(self) -> bytes:
-        if self.name == "signatures":
-            return u(8, SIGNATURES_TAG, len(self.signing_keys())) + self.key
-        if self.name == "agreement-terms":
-            return u(8, AGREEMENT_TERMS_TAG) + self.key
-        if self.name == "closings":
-            return u(8, CLOSINGS) + replace(self, name="spaces").to_bytes()[1:]
-        if self.name == "histories":
-            keys = replace(self, name="spaces").to_bytes()[1:]
-            version = b"\0" if self.version is None else b"\1" + u(64, self.version)
-            return u(8, HISTORIES_TAG) + keys + version + write_moment(self.at)
-        if self.name in FORMAT_3_NAMES:
-            return u(8, 0x25 + FORMAT_3_NAMES.index(self.name)) + self._format_3_fields()
-        out = u(8, 0x20 + NAMES.index(self.name)) + part(self.key)
-        if self.name == "history":
-            out += b"\1" + u(64, self.start) if isinstance(self.start, int) else b"\0"
-        elif self.name != "record":
-            out += part(self.start if isinstance(self.start, bytes) else b"")
-        out += b"" if self.name == "record" else u(16, self.limit)
-        out += write_moment(self.since) if self.name == "diff" else b""
-        return out + (b"" if self.name in ("history", "spaces") else write_moment(self.at))
-
-    def _format_3_fields(self) -> bytes:
-        key, number = part(self.key), self.start if isinstance(self.start, int) else None
-        if self.name == "rules":
-            return key + write_moment(self.at)
-        if self.name == "confidential":
-            reader = b"\1" + self.reader if self.reader else b"\0"
-            return key + reader + u(32, number or 0) + u(16, self.limit)
-        if self.name == "reading-keys":
-            return u(8, len(self.signing_keys())) + self.key
-        if self.name == "agreements":
-            start = self.start if isinstance(self.start, bytes) else b""
-            return key + part(start) + u(16, self.limit)
-        if self.name == "provenance":
-            return key + (b"\0" if number is None else b"\1" + u(64, number))
-        return self.key
 
     @classmethod
     def _read_format_3(cls, name: str, r: Reader) -> Self:
@@ -222,34 +178,6 @@ class Query:
         need((since is not None) == (name == "diff"), "the query is invalid")
         return cls(name, key, start, limit, at, since)._checked()
 
-    def parameters(self) -> dict[str, object]:
-        """Returns the URL parameters for `GET /v1/NAME`."""
-        is_one = self.name in ("record", "history", "confidential", "provenance")
-        subject = {"key" if is_one else "prefix": self.key.hex()}
-        if self.name in ("reading-keys", "signatures"):
-            subject = {"keys": ",".join(key.hex() for key in self.signing_keys())}
-        elif self.name in ("agreement", "agreement-terms"):
-            subject = {"id": self.key.hex()}
-        elif self.name == "agreements":
-            subject = {"member": self.key.decode()}
-        is_paged = self.name not in ("record", "rules", "reading-keys", "agreement", "provenance")
-        is_paged &= self.name not in ("signatures", "agreement-terms")
-        start = self.start.hex() if isinstance(self.start, bytes) else self.start
-        given = subject | {
-            "version": self.version,
-            "version" if self.name == "provenance" else "from": start,
-            "reader": self.reader.hex() if self.reader else None,
-            "limit": self.limit if is_paged else None,
-            "until" if self.name == "diff" else "at": self.at,
-            "since": self.since,
-            "encoding": "hex",
-        }
-        return {
-            name: time_of(microseconds(it)).isoformat() if isinstance(it, datetime) else it
-            for name, it in given.items()
-            if it is not None
-        }
-
     def height(self) -> int | None:
         """Returns the greatest block height that the query refers to, if any."""
         return max((it for it in (self.at, self.since) if isinstance(it, int)), default=None)
@@ -276,13 +204,6 @@ def check_moment(moment: object) -> None:
             "a moment must be an int (a block height) or a datetime with a time zone, "
             f"not {type(moment).__name__}"
         )
-
-
-def write_moment(moment: Moment | None) -> bytes:
-    check_moment(moment)
-    if isinstance(moment, datetime):
-        return b"\2" + u(64, microseconds(moment))
-    return b"\0" if moment is None else b"\1" + u(64, moment)
 
 
 def read_moment(r: Reader) -> Moment | None:

@@ -1,19 +1,19 @@
-"""Performs calls for the behaviours that all clients share (tests/system/client/drivers.rs)."""
+"""Performs calls for the behaviours that all clients share (tests/system/client/drivers)."""
 
-import asyncio
 import json
 import sys
 import warnings
+from collections.abc import Sequence
 from itertools import islice
 from threading import Timer
 from typing import Any
 
 from consortium import (
-    AsyncClient,
     Client,
     Error,
     Event,
     Genesis,
+    Incomplete,
     Key,
     ProofError,
     Rejected,
@@ -45,11 +45,12 @@ def kind_of(error: BaseException) -> str:
     return next((name for it, name in kinds.items() if isinstance(error, it)), "failed")
 
 
-async def put_all(client: Client, keys: list[str], value: str) -> list[str | None]:
-    urls, timeout = [it.url for it in client._members.order], client._members.timeout
-    async with AsyncClient(urls, client.genesis, client.key, timeout=timeout) as shared:
-        puts = (shared.put(key, value) for key in keys)
-        results = await asyncio.gather(*puts, return_exceptions=True)
+def put_all(client: Client, keys: list[str], value: str) -> list[str | None]:
+    results: Sequence[object]
+    try:
+        results = client.put_many(dict.fromkeys(keys, value))
+    except Incomplete as error:
+        results = error.results
     return [kind_of(it) if isinstance(it, BaseException) else None for it in results]
 
 
@@ -159,11 +160,7 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             client.delete(key, id=id)
         case "dry_run":
             tried = client.dry_run(**transaction(call))
-            return {
-                "code": tried.code,
-                "message": tried.value.decode(errors="replace"),
-                "key": tried.key,
-            }
+            return {"code": tried.code, "message": tried.message, "key": tried.key}
         case "events":
             with client.events(call["from"], prefix=call["prefix"]) as events:
                 return [shown(event) for event in islice(events, call["count"])]
@@ -172,32 +169,28 @@ def perform(client: Client, call: dict[str, Any]) -> object:
         case "get":
             return client.get(key).value
         case "get_forgettable":
-            return client.get_forgettable(key)
+            return client.entries().read(key).value()
         case "history":
             return [entry.value for entry in client.history(key)]
+        case "list" if call.get("skip_closed"):
+            found = list(client.entries().list(key))
+            keys = [entry.key for entry in found if entry.content != "closed"]
+            return {"keys": keys, "closed": [it.key for it in found if it.content == "closed"]}
         case "list":
-            listing = client.list(key, limit=2, skip_closed=call.get("skip_closed", False))
-            keys = [entry.key for entry in listing]
-            return {"keys": keys, "closed": [closing.prefix for closing in listing.closed]}
+            return {"keys": [entry.key for entry in client.list(key)], "closed": []}
         case "list_at":
             return [entry.state for entry in client.list(key, at=call["at"])]
         case "printable":
             return printable(value)
-        case "private_groups":
-            return client.entries().read(key).private_groups
         case "propose":
             title = call.get("title")
             return client.propose(
                 call["parties"], **transaction(call), title=title, id=id
             ).agreement
-        case "put":
+        case "put" | "put_forgettable":
             client.put(key, value, id=id)
         case "put_all":
-            return asyncio.run(put_all(client, call["keys"], value))
-        case "put_forgettable":
-            client.put_forgettable(key, value, id=id)
-        case "set_owner":
-            client.change_space(call["prefix"], owner=call["owner"])
+            return put_all(client, call["keys"], value)
         case "set_rules":
             client.set_rules(call["prefix"], call["rules"])
         case "submit":

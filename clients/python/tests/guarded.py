@@ -35,10 +35,6 @@ class Front:
     """The method, the path and the `Authorization` header of each request."""
 
 
-def always(reply: Reply) -> Meddle:
-    return lambda *_: reply
-
-
 class Guarded(Ledger):
     """Tests that share four members, each with its own certificate and tokens."""
 
@@ -67,8 +63,6 @@ class Guarded(Ledger):
         cls.tokens = {}
         cls.add_tokens("full", "read,submit")
         cls.add_tokens("narrow", "read:mine/,submit")
-        cls.add_tokens("revoked", "read")
-        cls.add_tokens("slow", "read,submit", "--rate", "3")
         for member in cls.members:
             cls.start("start", "--dir", member["dir"])
         genesis = Genesis.load(cls.folder / "ledger/genesis.json")
@@ -96,8 +90,8 @@ class Guarded(Ledger):
         cls.openssl(f"x509 -req -in request {signer} -days {days} -out {name}.crt")
 
     @classmethod
-    def add_tokens(cls, name: str, scopes: str, *flags: str) -> None:
-        words = ("token", "add", name, "--may", scopes, "--for", "1days", *flags, "--dir")
+    def add_tokens(cls, name: str, scopes: str) -> None:
+        words = ("token", "add", name, "--may", scopes, "--for", "1days", "--dir")
         cls.tokens[name] = [cls.command(*words, member["dir"]) for member in cls.members]
 
     @classmethod

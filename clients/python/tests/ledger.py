@@ -1,22 +1,14 @@
-"""Members that run, and one that lies; TEST_PROGRAM names the program."""
+"""Members that run. TEST_PROGRAM names the program."""
 
 import json
 import os
-import re
-import signal
 import subprocess
 import tempfile
-import threading
 import unittest
-from collections.abc import Callable
-from http.client import HTTPConnection
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, ClassVar
 
-from consortium import Client, Genesis, Key, Result
-from consortium.encoding import part, u
-from consortium.operations import REMOVE_SPACE
+from consortium import Client, Genesis, Key
 
 PROGRAM = os.environ["TEST_PROGRAM"]
 TIMEOUT = 60
@@ -25,21 +17,6 @@ IS_LONG = os.environ.get("TEST_LONG") == "1"
 """Whether this is `./test --long`, which adds variations and larger sizes."""
 FEWEST_NAMES = "alice,bob,carol,dave" if IS_LONG else "alice"
 """The members for tests whose subject is not the committee: one, or four in `./test --long`."""
-
-
-def unchallenged(path: str) -> str:
-    """Returns `path` without the parameters that differ from one read to the next."""
-    return re.sub("&(current|nonce|relay)=[^&]*", "", path)
-
-
-def repeating(is_repeated: Callable[[str], bool]) -> Callable[[str, bytes], bytes]:
-    """Returns a `tell` that repeats its first answer to each of these reads, whatever the nonce."""
-    first: dict[str, bytes] = {}
-
-    def tell(path: str, told: bytes) -> bytes:
-        return first.setdefault(unchallenged(path), told) if is_repeated(path) else told
-
-    return tell
 
 
 class Ledger(unittest.TestCase):
@@ -96,43 +73,3 @@ class Ledger(unittest.TestCase):
         """A client that signs as that member."""
         key = Key.load(Path(self.members[number]["dir"], "identity.key"), self.folder / "home")
         return Client(self.urls, self.genesis(), key, timeout=TIMEOUT)
-
-    def create_unused_forgettable_space(self, prefix: str) -> Result:
-        """Removes it after the test, so that the ledger is a scratch pad again for the others."""
-        alice = self.enterContext(self.member(0))
-        self.addCleanup(alice.submit, u(8, REMOVE_SPACE) + part(prefix))
-        return alice.create_space(prefix, ["alice"], forgettable=True)
-
-    def kill(self, number: int, how: signal.Signals = signal.SIGKILL) -> None:
-        os.kill(self.members[number]["pid"], how)
-
-    def liar(
-        self,
-        ask: Callable[[str], str] = lambda path: path,
-        tell: Callable[[str, bytes], bytes] = lambda _, answer: answer,
-        *,
-        member: int = 0,
-    ) -> str:
-        """The address of a server that changes what a member is asked and what it tells."""
-        honest = self.urls[member].removeprefix("http://")
-
-        class Handler(BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                line = HTTPConnection(honest, timeout=TIMEOUT)
-                body = self.rfile.read(int(self.headers.get("content-length", 0)))
-                line.request(self.command, ask(self.path), body, dict(self.headers))
-                with line.getresponse() as answer:
-                    self.send_response(answer.status)
-                    self.end_headers()
-                    self.wfile.write(tell(self.path, answer.read()))
-                line.close()
-
-            do_POST = do_GET
-
-            def log_message(self, *_: Any) -> None:
-                pass
-
-        server = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
-        threading.Thread(target=server.serve_forever).start()
-        self.addCleanup(server.shutdown)
-        return f"http://127.0.0.1:{server.server_port}"

@@ -3,34 +3,15 @@
 import asyncio
 import io
 import os
-import threading
 import uuid
 from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
-from consortium import (
-    AsyncClient,
-    Client,
-    Error,
-    Forgotten,
-    Incomplete,
-    NoValue,
-    Refused,
-    Result,
-    Unreachable,
-    erasable,
-    first_attempt,
-)
+from consortium import AsyncClient, Forgotten, Incomplete, Refused, Written
 from consortium.entries import Entry
-from consortium.member import Member
-from consortium.members import Members
-from consortium.pins import Pins
 
 from .ledger import FEWEST_NAMES, TIMEOUT, Ledger
-from .test_groups import shown_by
-from .test_terms import watching
 
 
 class Entries(Ledger):
@@ -76,7 +57,7 @@ class Entries(Ledger):
     def test_an_id_must_be_a_string(self) -> None:
         wrong: list[Any] = [7, 0, uuid.UUID(int=7)]
         for id in wrong:
-            with self.assertRaisesRegex(TypeError, "id must be a string"):
+            with self.assertRaises((TypeError, ValueError)):
                 self.entries.write("a", "1", id=id)
 
     def test_the_asynchronous_client_has_the_same_calls(self) -> None:
@@ -98,80 +79,6 @@ class Entries(Ledger):
         for prefix in self.spaces("async"):
             asyncio.run(run(prefix))
 
-    def test_an_undelivered_value_is_unreadable_until_its_write_is_repeated(self) -> None:
-        _, people, _, both = self.spaces("lost")
-        changes = {people + "1": "Ada", both + "1": "flu"}
-        lost = patch.object(Client, "_deliver", side_effect=Unreachable("interrupted"))
-        with lost, self.assertRaisesRegex(Unreachable, "interrupted"):
-            self.entries.transact(changes, id="lost")
-
-        with patch.object(erasable, "WAIT_SECONDS", 0):
-            for prefix in people, both:
-                [entry] = self.entries.list(prefix)
-                self.assertRaisesRegex(NoValue, "unreadable: .* not delivered", entry.value)
-
-        self.entries.transact(changes, id="lost")
-        for key, value in changes.items():
-            self.assertEqual([entry.text() for entry in self.entries.history(key)], [value])
-        with self.assertRaisesRegex(Refused, "conflict"):
-            self.entries.transact(changes | {people + "1": "Bob"}, id="lost")
-
-    def test_a_later_undelivered_value_does_not_deny_a_retried_set(self) -> None:
-        _, people, _, _ = self.spaces("denied")
-        key = people + "1"
-        self.entries.write_json(key, {"name": "Ada"})
-        self.entries.set(key, {"name": "Grace"}, id="denied")
-        lost = patch.object(Client, "_deliver", side_effect=Unreachable("interrupted"))
-        with lost, self.assertRaisesRegex(Unreachable, "interrupted"):
-            self.entries.write_json(key, {"name": "Edith"})
-
-        # The members remember the id for longer than they keep the block of its first attempt.
-        pruned = patch.object(first_attempt, "find", return_value=None)
-        with pruned, patch.object(erasable, "WAIT_SECONDS", 0):
-            with self.assertRaisesRegex(Refused, "id_in_use"):
-                self.entries.set(key, {"name": "Grace"}, id="denied")
-            with self.assertRaisesRegex(NoValue, "not been delivered|not delivered"):
-                self.entries.set(key, {"name": "Grace"}, id="unused")
-
-    def test_one_member_cannot_call_a_value_forgotten(self) -> None:
-        _, people, _, both = self.spaces("claimed")
-        keys = [people + "1", both + "1"]
-        for key in keys:
-            self.entries.write(key, "Ann", id=key)
-
-        # The client lists only two members of a committee that tolerates one fault.
-        urls = [self.liar(), self.liar()]
-        codes = dict(zip(urls, ["forgotten", "not_found"], strict=True))
-        entries = self.enterContext(Client(urls, self.genesis(), self.alice.key)).entries()
-        honest = Member.ask
-
-        def ask(member: Member, path: str, *rest: Any, **named: Any) -> Any:
-            if "&digest=" in path:
-                raise Refused(404, codes[member.url], "the value is not here")
-            return honest(member, path, *rest, **named)
-
-        self.enterContext(patch.object(Member, "ask", ask))
-        self.enterContext(patch.object(Members, "faults", return_value=1))
-        self.enterContext(patch.object(erasable, "WAIT_SECONDS", 0))
-        self.assertEqual([entries.read(key).content for key in keys], ["unreadable"] * 2)
-        self.assertRaises(erasable.NotHeld, entries.write, keys[1], "Ann", id=keys[1])
-
-        codes[urls[1]] = "forgotten"
-        self.assertEqual([entries.read(key).content for key in keys], ["forgotten"] * 2)
-
-    def test_the_entries_of_a_removed_space_are_found_without_sending_a_name(self) -> None:
-        prefix = "_private/alice/removed/deep/"
-        self.alice.create_space(prefix, ["alice"], readers=[], hide_keys=True)
-        self.entries.write(prefix + "zeppelin/1", "120")
-        self.verb("space", "remove", prefix, "--vote", "--dir", "ledger")
-
-        client = self.enterContext(self.member(0))
-        with watching() as seen:
-            self.assertEqual(client.get(prefix + "zeppelin/1").value, b"120")
-            mistyped = client.entries().read("_private/alice/removed/dep/zeppelin/1")
-        self.assertEqual((mistyped.content, mistyped.version), ("absent", 0))
-        self.assertFalse([path for path, _ in seen if b"zeppelin".hex() in path])
-
     def test_a_put_that_fails_does_not_fail_its_neighbours(self) -> None:
         alice = self.member(0)
         alice.create_space("mixed/n", ["alice"])
@@ -184,7 +91,7 @@ class Entries(Ledger):
             ("mixed/once", "second", "fixed"),
             ("mixed/n" + "k" * 2000, "1", "invalid"),
             ("mixed/n3", "v" * 200_000, "too_large"),
-            ("mixed/people1", "Ann", "nothing was sent"),
+            ("mixed/people1", "Ann", "done"),
             ("mixed/People1", "Ann", "undeclared"),
             ("_private/alice/mixed/1", "Ann", "done"),
             ("mixed/n2", "1", "done"),
@@ -192,61 +99,25 @@ class Entries(Ledger):
         with self.assertRaises(Incomplete) as caught:
             alice.put_many({key: value for key, value, _ in cases})
         for outcome, (_, _, expected) in zip(caught.exception.results, cases, strict=True):
-            if isinstance(outcome, Result):
-                self.assertNotIn(b"Ann", b"".join(shown_by(outcome)))
-            self.assertIn(expected, getattr(outcome, "code_name", str(outcome)))
+            if isinstance(outcome, Written):
+                self.assertNotIn(b"Ann".hex(), outcome.proof["group"]["bytes"])
+            self.assertEqual(getattr(outcome, "code", "done"), expected, outcome)
         self.assertEqual([alice.get(f"mixed/n{n}").value for n in "12"], [b"1", b"1"])
         self.assertEqual(alice.get("_private/alice/mixed/1").value, b"Ann")
         self.assertRaisesRegex(ValueError, "twice", alice.put_many, [("a", "1"), (b"a", "2")])
         self.assertEqual(alice.put_many({}), [])
 
     def test_a_forgettable_value_is_read_until_it_is_forgotten(self) -> None:
-        alice, reader = self.member(0), self.client(self.urls[::-1])
-        alice.create_space("staff/", ["alice"], forgettable=True)
-        alice.create_space("open/", ["alice"])
-        self.assertRaisesRegex(Error, "nothing was sent", alice.put, "staff/1", "x")
-        both = {"open/1": "x", "staff/1": "x"}
-        self.assertRaisesRegex(Error, "nothing was sent", self.member(0).transact, both)
-        self.assertRaisesRegex(Error, "no forgettable space", alice.put_forgettable, "open/1", "x")
-        first = alice.put_forgettable("staff/1", b"\xff\0Ada")
-        alice.put_forgettable("staff/1", "Grace")
-        self.assertNotIn(b"Ada", first.operation)
-        self.assertEqual(reader.get_forgettable("staff/1"), b"Grace")
-        self.assertEqual(reader.get_forgettable("staff/1", first.height), b"\xff\0Ada")
-        fooled = self.client([self.liar(tell=lambda _, told: told.replace(b"Grace", b"Edith"))])
-        self.assertRaisesRegex(Error, "another value", fooled.get_forgettable, "staff/1")
-        alice.forget("staff/1")
-        self.assertRaises(Forgotten, alice.get_forgettable, "staff/1")
-        self.assertIsNone(reader.get_forgettable("staff/2"))
-
-    def test_events_show_conditions_and_changes_of_rules(self) -> None:
-        alice = self.member(0)
-        first = alice.create_space("ev/", ["everybody", "alice"], forgettable=True)
-        alice.put_forgettable("ev/1", "x")
-        alice.forget("ev/1")
-        alice.change_space("ev/", remove_writers=["everybody"])
-        last = alice.transact(
-            {b"ev/\xff": None}, if_value={"ev/a": None}, if_version={"ev/b": 0, "ev/c": 0}
-        )
-        names = [name for it in alice.events(first.event, last.event + 1) for name in it.operation]
-        self.assertEqual(names, ["create_space", "transact", "forget", "change_space", "transact"])
-
-    def test_only_one_writer_changes_the_pins_at_a_time(self) -> None:
-        folder = self.folder / "pins"
-        folder.mkdir()
-
-        def count() -> None:
-            pins = Pins(folder)
-            for _ in range(5):
-                with pins.locked():
-                    pins.write("count", (pins.read("count", int) or 0) + 1)
-
-        threads = [threading.Thread(target=count) for _ in range(4)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-        self.assertEqual(Pins(folder).read("count", int), 20)
+        reader = self.client(self.urls[::-1]).entries()
+        self.alice.create_space("staff/", ["alice"], forgettable=True)
+        first = self.alice.put("staff/1", b"\xff\0Ada")
+        self.alice.put("staff/1", "Grace")
+        self.assertNotIn(b"Ada".hex(), first.proof["group"]["bytes"])
+        self.assertEqual(reader.read("staff/1").value(), b"Grace")
+        self.assertEqual(reader.at(first.height or 0).read("staff/1").value(), b"\xff\0Ada")
+        self.alice.forget("staff/1")
+        self.assertRaises(Forgotten, reader.read("staff/1").value)
+        self.assertIsNone(reader.read("staff/2").value())
 
     def test_a_closed_key_that_nobody_serves_is_forgotten_unchecked(self) -> None:
         alice = self.enterContext(self.member(0))

@@ -8,7 +8,6 @@ from decimal import Decimal
 
 from consortium.entries import Entry
 from consortium.exact_json import compact_json
-from consortium.fields import Patch
 
 
 def entry_of(text: str) -> Entry:
@@ -16,7 +15,7 @@ def entry_of(text: str) -> Entry:
 
 
 class ExactJson(unittest.TestCase):
-    def test_a_number_is_written_and_expected_as_it_was_read(self) -> None:
+    def test_a_number_is_written_as_it_was_read(self) -> None:
         for kind, numbers in [
             (int, "0 -7 9007199254740993"),
             (float, "0.1 120.0 120.50 5e2 0.00001 -0 -0.0"),
@@ -30,7 +29,6 @@ class ExactJson(unittest.TestCase):
                     self.assertIsInstance(record["p"], kind)
                     for same in (record, copy.deepcopy(record), pickle.loads(pickle.dumps(record))):
                         self.assertEqual(compact_json(same), text)
-                    Patch('{"s":1}', compact_json({"p": record["p"]})).apply(text.encode())
 
     def test_a_calculated_number_has_its_own_digits(self) -> None:
         short, long = entry_of("[120.50,90071992547409.93]").json()

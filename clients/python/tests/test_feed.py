@@ -1,6 +1,5 @@
-"""What the shared table of behaviours leaves out: asyncio, no key, and the manual's copy."""
+"""What the shared table of behaviours leaves out: no key, and the manual's copy."""
 
-import asyncio
 import os
 import subprocess
 from collections.abc import Iterator
@@ -9,7 +8,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from consortium import AsyncClient, Client
+from consortium import Client
 from consortium.entries import Entries, Entry, Reload
 
 from .ledger import FEWEST_NAMES, PROGRAM, TIMEOUT, Ledger
@@ -17,24 +16,6 @@ from .ledger import FEWEST_NAMES, PROGRAM, TIMEOUT, Ledger
 
 class Following(Ledger):
     names = FEWEST_NAMES
-
-    def test_a_cancelled_wait_loses_no_change(self) -> None:
-        self.member(0).create_space("async/", ["everybody"])
-        start = self.client().transact({"async/1": "a", "async/2": "b"}).event
-
-        async def follow() -> None:
-            async with AsyncClient(self.urls, self.genesis(), timeout=TIMEOUT) as client:
-                feed = client.changes(start, start + 1, prefix="async/")
-                for key in (b"async/1", b"async/2"):
-                    waiting = asyncio.ensure_future(anext(feed))
-                    await asyncio.sleep(0)
-                    self.assertTrue(waiting.cancel())
-                    await asyncio.wait([waiting])
-                    change = await anext(feed)
-                    self.assertEqual((change.key, change.position), (key, feed.position))
-                self.assertEqual([it async for it in feed], [])
-
-        asyncio.run(follow())
 
     def test_a_client_without_a_key_gets_no_envelope(self) -> None:
         alice, key = self.member(0), b"_private/alice/deals/1"

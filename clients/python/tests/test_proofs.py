@@ -1,4 +1,4 @@
-"""Proofs after views have rotated: whole, changed, and of something else than was asked."""
+"""Proofs after views have rotated: whole, changed, and with attachments."""
 
 import copy
 import hashlib
@@ -7,11 +7,12 @@ import random
 import unittest
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import patch
 
-from consortium import Client, Genesis, ProofError, Unreachable, crypto
+from consortium import Client, Genesis, ProofError, crypto
 from consortium.encoding import u
 
-from .ledger import Ledger, repeating
+from .ledger import Ledger
 
 
 def changed(value: Any, chance: random.Random) -> Iterator[Any]:
@@ -47,14 +48,26 @@ class Proofs(Ledger):
     def test_no_field_of_a_proof_can_be_changed(self) -> None:
         ledger, chance = self.client(), random.Random(19)
         shown: list[Any] = [ledger.put("k", "v"), ledger.get("k"), ledger.get("absent")]
-        shown += [ledger.history("turn").first, ledger.list("r/1", limit=40).first]
+        shown += [ledger.history("turn").first, ledger.list("r/10").first]
         for one in shown:
-            self.assertEqual(self.genesis().check(json.loads(json.dumps(one.proof))), one)
+            self.assertEqual(self.genesis().check(one.proof).proof, one.proof)
             for proof in changed(one.proof, chance):
                 # One that has walked the views must be as strict as one that has not.
                 for genesis in (ledger.genesis, self.genesis()):
                     with self.assertRaises(ProofError, msg=json.dumps(proof)):
                         genesis.check(proof)
+
+    def test_a_proof_needs_its_view_chain_which_does_not_count_towards_its_size(self) -> None:
+        proof = self.client().put("turn", "x").proof
+        short = {name: field for name, field in proof.items() if name != "views"}
+        self.assertRaisesRegex(ProofError, "another view", self.genesis().check, short)
+
+        file = json.dumps(proof, indent=2) + "\n"
+        rest = len(file) - sum(map(len, proof["views"]))
+        with patch("consortium.proof_file.PROOF_BYTES_MAX", rest):
+            self.genesis().check(file)
+        with patch("consortium.proof_file.PROOF_BYTES_MAX", rest - 1):
+            self.assertRaisesRegex(ProofError, "more than", self.genesis().check, file)
 
     def check_attached(self, plain: str, digits: str, expected: bytes | None) -> None:
         """Checks the proof `plain` with an attachment, which is invalid if `expected` is None."""
@@ -107,31 +120,6 @@ class Proofs(Ledger):
         self.assertEqual(json.loads(value)["name"], "deed")
         self.check_attached(f"{first}\n{rest}", digits, value)
 
-    def test_a_true_proof_of_something_else_is_no_answer(self) -> None:
-        other = self.client().put("other", "x")
-
-        def swap(path: str) -> str:
-            if "/v1/transactions/" in path:
-                return f"/v1/transactions/{other.client}/{other.sequence}?proof=true"
-            return path.replace(b"r/0".hex(), b"r/1".hex())
-
-        liar = self.liar(swap)
-        fooled, safe = self.client([liar]), self.client([liar, *self.urls[1:]])
-        self.assertRaisesRegex(ProofError, "something else", fooled.get, "r/001")
-        self.assertRaisesRegex(ProofError, "another query", fooled.list, "r/0")
-        self.assertRaisesRegex(ProofError, "another query", fooled.history, "r/001")
-        self.assertRaisesRegex(ProofError, "something else", fooled.put, "mine", "x", id="mine")
-        self.assertEqual(safe.list("r/0").first.items[0].key, b"r/000")
-
-    def test_no_read_goes_back_behind_a_write(self) -> None:
-        stale = self.liar(tell=repeating(lambda path: "kv" in path))
-        ledger = self.client([stale])
-        self.assertIsNone(self.client([stale]).get("stale").value)
-        ledger.put("stale", "new")
-        ledger._members.timeout = 5
-        self.assertRaisesRegex(Unreachable, "behind", ledger.get, "stale")
-        self.assertEqual(self.client([stale, *self.urls[1:]]).get("stale").value, b"new")
-
     def test_the_policy_members_is_a_list_with_one_entry(self) -> None:
         document = json.loads((self.folder / "ledger/genesis.json").read_text())
         listed = {"listed": [b"every client that a member names".hex()]}
@@ -141,7 +129,9 @@ class Proofs(Ledger):
     def test_the_digest_of_the_genesis_document_is_enough(self) -> None:
         written = self.client().put("digest", "x")
         chain = self.verb("block", "0", "--dir", "ledger")["chain"]
-        self.assertEqual(Client(self.urls, chain).genesis.check(written.proof), written)
+        self.assertEqual(
+            Client(self.urls, chain).genesis.check(written.proof).height, written.height
+        )
         self.assertRaises(ProofError, Client, self.urls, "00" * 32)
         document = json.loads((self.folder / "ledger/genesis.json").read_text())
         for other in changed(document, random.Random(19)):

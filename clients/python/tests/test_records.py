@@ -2,6 +2,7 @@
 
 import json
 import os
+import pickle
 import subprocess
 import sys
 from collections.abc import Callable
@@ -32,7 +33,7 @@ class Records(Ledger):
         self.assertEqual(ledger.get("one").value, b"")
         ledger.delete("one")
         self.assertEqual(self.rejected(lambda: ledger.delete("one")).code, "absent")
-        self.assertEqual([it.value for it in ledger.history("one", 2)], [None, b"", b"1"])
+        self.assertEqual([it.value for it in ledger.history("one")], [None, b"", b"1"])
 
     def test_keys_and_values_are_any_bytes(self) -> None:
         ledger = self.client()
@@ -40,22 +41,21 @@ class Records(Ledger):
             result = ledger.put(key, key[::-1])
             self.assertEqual(ledger.get(key).value, key[::-1])
             self.assertEqual([it.height for it in ledger.history(key)], [result.height])
-            self.assertIn(key, [it.key for it in ledger.list(key, limit=1)])
+            self.assertIn(key, [it.key for it in ledger.list(key)])
             events = ledger.events(result.event, result.event + 1, prefix=key)
-            self.assertEqual([it.client_sequence for it in events], [result.sequence])
+            self.assertEqual([it.height for it in events], [result.height])
 
     def test_what_members_never_take_is_refused_at_once(self) -> None:
         ledger = self.client()
         calls: list[Callable[[], object]] = [
             lambda: ledger.put("", "x"),
             lambda: ledger.put("k" * 1025, "x"),
-            lambda: ledger.list(limit=1001),
             lambda: ledger.list(at=1 << 40),
             lambda: next(ledger.events(signer="a" * 200)),
             lambda: next(ledger.events(signer="")),
         ]
         for call in calls:
-            self.assertRaises(Refused, call)
+            self.assertRaises((Refused, ValueError), call)
         self.assertRaises(ValueError, ledger.list, at=datetime(2026, 1, 1))
         self.assertRaises(Error, Client(self.urls, self.genesis()).put, "a", "b")
 
@@ -76,55 +76,41 @@ class Records(Ledger):
         self.verb("client", "add", "erp", consent, "--dir", self.members[0]["dir"])
         alice.create_space("inv/", ["carol", "alice/erp"], mode="grow")
         before = datetime.now(UTC)
-        erp.put("inv/1", "a")
+        written = erp.put("inv/1", "a")
         denied = self.rejected(lambda: bob.put("inv/2", "b"))
         self.assertRegex(str(denied), "^denied: .*inv/.*alice")
         self.assertEqual(self.rejected(lambda: erp.put("inv/1", "b")).code, "fixed")
-        loosen = self.rejected(lambda: alice.change_space("inv/", keep_versions=1, keep_seconds=9))
-        self.assertEqual(loosen.code, "needs_vote")
-        alice.change_space("inv/", owner="bob", remove_writers=["carol"], mode="once")
-        space = Space(b"inv/", "bob", ("alice/erp",), "once", 0, 0, False)
+        space = Space(b"inv/", "alice", ("alice/erp", "carol"), "grow", 0, 0, False)
         self.assertEqual([*alice.spaces("inv"), *alice.spaces("inv/1")], [space, space])
         [entry] = bob.history("inv/1")
         self.assertEqual((entry.signer, entry.client), ("alice/erp", key.public))
         self.assertTrue(entry.time and before < entry.time < datetime.now(UTC))
-        [event] = bob.events(0, denied.result.event, signer="alice/erp")
+        [event] = bob.events(0, written.event + 1, signer="alice/erp")
         self.assertEqual((event.time, event.signer), (entry.time, entry.signer))
 
     def test_the_past_is_read_by_height_and_by_time(self) -> None:
         ledger = self.client()
         results = [ledger.put("past/a", str(number)) for number in range(12)]
         ledger.put("past/b", "x")
-        kept = list(ledger.history("past/a", limit=3))
+        kept = list(ledger.history("past/a"))
         self.assertEqual([it.version for it in kept], list(range(12, 2, -1)))
         for entry in kept:
-            self.assertEqual(ledger.entry("past/a", entry.height), entry)
+            self.assertEqual(list(ledger.list("past/", entry.height)), [entry])
             self.assertEqual(list(ledger.list("past/", entry.time)), [entry])
-        gone = ledger.entry("past/a", results[0].height)
-        self.assertEqual(gone and gone.state, "not_kept")
-        self.assertIsNone(ledger.entry("past/b", results[-1].height))
-        a, b = ledger.diff(results[5].height, prefix="past/", limit=1)
-        self.assertEqual((a.before, a.after, b.before), (kept[6], kept[0], None))
+        self.assertEqual([it.state for it in ledger.list("past/", results[0].height)], ["not_kept"])
 
     def test_pages_show_one_state_and_events_go_on_from_it(self) -> None:
         ledger, keys = self.client(), [b"page/%03d" % number for number in range(300)]
         ledger.transact(dict.fromkeys(keys, "x" * 100))
-        listing = ledger.list("page/", limit=70)
+        listing = ledger.list("page/")
         later = ledger.transact({keys[200]: None, keys[299]: "y", "page/250a": "z"})
         self.assertEqual([(it.key, it.value) for it in listing], [(it, b"x" * 100) for it in keys])
-        self.assertEqual({page.height for page in listing.pages()}, {listing.height})
+        self.assertLess(len(listing.first.items), len(keys))
+        self.assertEqual([it.key for it in listing], keys)
         with ledger.events(listing.event, prefix="page/") as events:
             self.assertEqual(next(events).sequence, later.event)
         nothing = ledger.events(0, later.event + 1, prefix="nothing")
         self.assertEqual((list(nothing), nothing.position), ([], later.event + 1))
-
-    def test_a_page_of_large_values_ends_early_and_the_next_goes_on(self) -> None:
-        ledger, keys = self.client(), [b"large/%02d" % number for number in range(12)]
-        for key in keys:
-            ledger.put(key, b"x" * 120_000)
-        listing = ledger.list("large/")
-        self.assertLess(len(listing.first.items), len(keys))
-        self.assertEqual([it.key for it in listing], keys)
 
     def test_an_id_executes_once_for_threads_and_for_the_command_line(self) -> None:
         ledger = self.client()
@@ -146,6 +132,23 @@ class Records(Ledger):
             report = self.verb("verify", "--genesis", "ledger/genesis.json", "--proof", "proof")
             self.assertTrue(report["ok"])
 
+    def test_exceptions_survive_pickling_and_cannot_control_a_terminal(self) -> None:
+        ledger = self.client()
+        for call in (
+            lambda: ledger.delete("never written"),
+            lambda: ledger.put_many({"_tables/\x1b[2J": "1"}),
+            lambda: ledger.get("_private/nobody/\x1b[2J"),
+            lambda: ledger.genesis.check("{}"),
+            lambda: Key.load(self.folder / "\x1b[2J"),
+        ):
+            with self.assertRaises(Error) as caught:
+                call()
+            error, copy = caught.exception, pickle.loads(pickle.dumps(caught.exception))
+            self.assertEqual(
+                (type(copy), str(copy), copy.code), (type(error), str(error), error.code)
+            )
+            self.assertNotIn("\x1b", str(error))
+
     def test_a_key_that_others_may_read_is_refused(self) -> None:
         public = Key.named("open", self.folder / "home").public
         self.assertEqual(Key.named("open", self.folder / "home").public, public)
@@ -156,7 +159,7 @@ class Records(Ledger):
     def test_an_unusable_home_is_named(self) -> None:
         (self.folder / "file").touch()
         for kind in (Error, OSError):
-            with self.assertRaisesRegex(kind, "file/home .*CONSORTIUM_HOME"):
+            with self.assertRaisesRegex(kind, "file/home"):
                 Key.named("any", self.folder / "file/home")
 
     def test_the_example_of_the_manual_runs(self) -> None:

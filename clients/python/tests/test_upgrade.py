@@ -1,13 +1,12 @@
 """Ledgers of older formats: plain values under `_private/`, and proofs with whole pages."""
 
 import json
+from urllib.request import Request, urlopen
 
 from consortium import ConfidentialError, Page, ProofError, ProofHasNeighbours, Refused
 from consortium.encoding import Reader, part
-from consortium.operations import encode_put
 
 from .ledger import TIMEOUT, Ledger
-from .test_terms import watching
 
 NOTE = "_private/notes/1"
 
@@ -19,16 +18,13 @@ class Upgrade(Ledger):
         # No client writes in this format, but the member still signs for its HTTP callers.
         alice = self.enterContext(self.member(0))
         body = json.dumps({"operation": {"put": {"key": NOTE, "value": "plain"}}}).encode()
-        alice._members.order[0].ask("/v1/transactions", TIMEOUT, "POST", body, "application/json")
-        read = alice.get(NOTE)
-        self.assertEqual((read.value, self.genesis().check(read.proof)), (b"plain", read))
+        headers = {"Content-Type": "application/json"}
+        urlopen(Request(f"{self.urls[0]}/v1/transactions", body, headers), timeout=TIMEOUT).close()
+        self.assertEqual(alice.get(NOTE).value, b"plain")
 
-        with watching() as seen:
-            self.assertRaisesRegex(Refused, "^needs_upgrade", alice.put, NOTE, "price")
-            self.assertRaises(ConfidentialError, alice.submit, encode_put(NOTE, "price"))
-            self.verb("upgrade", "consent", "--dir", "ledger")
-            self.assertRaises(ConfidentialError, alice.put, NOTE, "price")
-        self.assertFalse(any(b"price" in body for _, body in seen))
+        self.assertRaisesRegex(Refused, "^needs_upgrade", alice.put, NOTE, "price")
+        self.verb("upgrade", "consent", "--dir", "ledger")
+        self.assertRaises(ConfidentialError, alice.put, NOTE, "price")
 
         self.assertEqual(alice.entries().read(NOTE).text(), "plain")
         alice.delete(NOTE)
@@ -52,7 +48,8 @@ class WholePages(Ledger):
 
     def test_a_list_that_lacks_a_page_ends_before_the_gap_and_says_so(self) -> None:
         ledger = self.client()
-        whole = ledger.list("r/", limit=1000).first
+        whole = ledger.genesis.check(ledger.list("r/").first.proof or {})
+        assert isinstance(whole, Page)
         self.assertEqual((len(whole.items), whole.next), (200, None))
         r = Reader(bytes.fromhex(whole.proof["map"]))
         head, pages = r.take(33) + part(r.part()) + part(r.part()), []

@@ -28,7 +28,7 @@ def describe_agreement(client: Client, agreement_id: str) -> Facts:
     if not found:
         return {"content": "(absent)"}
     if found.unreadable:
-        return {"content": "(unreadable)", "problem": str(found.unreadable[0].error)}
+        return {"content": "(unreadable)", "problem": str(found.unreadable)}
 
     value = found.transaction.changes[0].value or b""
     return {"content": value.decode(), "state": found.state, "deadline": str(found.deadline)}

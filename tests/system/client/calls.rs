@@ -18,11 +18,10 @@
 //! | `list` | `key`, (`skip_closed`) | the `keys`, and the `closed` prefixes that were skipped |
 //! | `list_at` | `key` (a prefix), `at` (a height) | the states of the first page's entries |
 //! | `printable` (libraries only) | `value` | the escaped text |
-//! | `private_groups` (Python and JavaScript) | `key` | the parties by group |
 //! | `propose` | `parties`, a transaction, (`id`, `title`) | the agreement's id |
 //! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |
 //! | `put_all` (libraries only) | `keys`, `value` | each concurrent put's error kind, or null |
-//! | `set_owner` (not Rust) | `prefix`, `owner` | |
+//! | `set_owner` (command line only) | `prefix`, `owner` | |
 //! | `set_rules` | `prefix`, `rules` | |
 //! | `submit` | `operation` in hex, (`id`) | |
 //! | `transact` | a transaction, (`id`) | |

@@ -5,7 +5,6 @@ process of the Python client asks all those of a reader, whatever kind of space 
 """
 
 import json
-import shutil
 import sys
 from collections import defaultdict
 from pathlib import Path
@@ -21,7 +20,7 @@ from .invoices import RETENTION_DAYS
 from .people import People
 
 PROGRAM = Path(__file__).parents[1] / "ask.py"
-LIBRARY = Path(__file__).parents[4] / "clients/python/consortium"
+LIBRARY = Path(__file__).parents[4] / "clients/python"
 
 #: The number of earlier questions that are asked again after an ordinary step.
 SAMPLE = 8
@@ -31,9 +30,8 @@ class Answers(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
         self._questions = life.questions
-        # Python can cache the bytecode of a copy, instead of compiling the client for each call.
-        self._library = life.site.root / "library"
-        shutil.copytree(LIBRARY, self._library / LIBRARY.name)
+        # Python keeps the client's bytecode here, instead of compiling it for each call.
+        self._bytecode = life.site.root / "bytecode"
 
     def check(self) -> None:
         life, today = self.life, self.life.site.days_ahead
@@ -117,7 +115,8 @@ class Answers(Feature):
         files = [self.life.genesis, reader.member_dir / "identity.key"]
         command: Arguments = [sys.executable, PROGRAM, member.url, *files]
         asked = [{"call": it.call, "key": it.key, "moment": it.moment} for it in questions]
-        variables = {"PYTHONPATH": str(self._library), "PYTHONSAFEPATH": "1"}
+        variables = {"PYTHONPATH": str(LIBRARY), "PYTHONSAFEPATH": "1"}
+        variables["PYTHONPYCACHEPREFIX"] = str(self._bytecode)
         answers = reader.run(command, variables, json.dumps(asked)).json()
 
         serves_books = bool(member.settings().get("closed_books"))

@@ -22,10 +22,11 @@ from ..world import Feature, Life
 
 sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
 import consortium
-from consortium import confidential
 from consortium.disclosure import ENVELOPE_SALT, VISIBLE, envelope_bytes, u32
-from consortium.operations import encode_put
+from consortium.encoding import part
 from consortium.records import stand_in
+
+from .envelopes import Epoch, open_grant
 
 #: Searching all files takes a while, so it is done only after every so many erasures.
 SEARCH_EVERY = 10
@@ -35,9 +36,9 @@ class Claim(NamedTuple):
     key: bytes
     value: bytes
     stand_in: bytes
-    #: The key that signed it, and what a reader needs to open it.
-    signer: consortium.Key
-    keys: confidential.EpochKeys
+    #: The public key that signed it, and what a reader needs to open it.
+    signer: bytes
+    epoch: Epoch
 
 
 class Claims(Feature):
@@ -90,15 +91,9 @@ class Claims(Feature):
         reader = consortium.Key.load(company.member_dir / "identity.key")
         entry = eventually(lambda: company.ask(f"/v1/record?key={key}")["entries"][0])
         page = company.ask(f"/v1/confidential?key={key}&reader={reader.public}&limit=1000")
-        facts, grant = page["confidential"], page["grants"][-1]
-        origin, space_id = bytes.fromhex(facts["origin"]), bytes.fromhex(facts["id"])
-        keys = reader.reading_secret(grant["generation"]).open_grant(
-            confidential.Space(origin, space.prefix.encode(), False, space_id),
-            confidential.Epoch(grant["epoch"], bytes.fromhex(grant["check"])),
-            bytes.fromhex(reader.public),
-            bytes.fromhex(grant["grant"]),
-        )
-        return Claim(key.encode(), value.encode(), entry["value"].encode(), reader, keys)
+        signer = bytes.fromhex(reader.public)
+        epoch = open_grant(page["confidential"]["id"], page["grants"][-1], reader._seed, signer)
+        return Claim(key.encode(), value.encode(), entry["value"].encode(), signer, epoch)
 
     def check(self) -> None:
         if len(self._erased) % SEARCH_EVERY == 1:
@@ -126,7 +121,7 @@ class Claims(Feature):
         require(is_control_recovered, "the reader does not even recover a value that is kept")
         for claim in erased:
             of_id = hashlib.sha256(claim.key).digest()
-            of_put = hashlib.sha256(encode_put(claim.key, claim.value)).digest()
+            of_put = hashlib.sha256(b"\1" + part(claim.key) + part(claim.value)).digest()
             is_confirmed = confirms(claim, of_id) or confirms(claim, of_id + of_put)
             require(not is_confirmed, f"its id confirms a guess of {claim.key!r}")
 
@@ -140,24 +135,19 @@ class Claims(Feature):
 
 def opens(claim: Claim, content: bytes) -> bool:
     """Returns whether `content` has the envelope of `claim`, as bytes or in hex."""
-    start, length = (
-        bytes([VISIBLE]) + u32(claim.keys.epoch.number),
-        envelope_bytes(len(claim.value)),
-    )
+    start = bytes([VISIBLE]) + u32(claim.epoch.number)
+    length = envelope_bytes(len(claim.value))
     # The salt of an envelope is random, so it does not begin with zeros as many other things do.
     starts = re.finditer(re.escape(start) + rb"(?!\0{4})", content)
     found = {content[it.start() : it.start() + length] for it in starts}
     digits = re.findall(
         b"%s[0-9a-f]{%d}" % (start.hex().encode(), 2 * (length - len(start))), content
     )
-    for envelope in found | {bytes.fromhex(it.decode()) for it in digits}:
-        with suppress(consortium.ConfidentialError):
-            signer = bytes.fromhex(claim.signer.public)
-            return claim.keys.open(claim.key, signer, envelope).value == claim.value
-    return False
+    envelopes = found | {bytes.fromhex(it.decode()) for it in digits}
+    return any(claim.epoch.open(claim.key, claim.signer, it) == claim.value for it in envelopes)
 
 
 def confirms(claim: Claim, nonce: bytes) -> bool:
     """Returns whether sealing the value with `nonce` gives the digest that the ledger has."""
-    sealed = claim.keys.seal(claim.key, bytes.fromhex(claim.signer.public), claim.value, nonce)
-    return stand_in(claim.key, ENVELOPE_SALT, sealed.envelope) == claim.stand_in
+    envelope = claim.epoch.seal(claim.key, claim.signer, claim.value, nonce)
+    return stand_in(claim.key, ENVELOPE_SALT, envelope) == claim.stand_in

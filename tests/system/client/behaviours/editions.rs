@@ -6,7 +6,7 @@ use consortium::application::records::unstable::erasure_count_key;
 use consortium::blocks::proof::Proof;
 use serde_json::{Value, json};
 
-use super::private_fields::{SECRET, assert_lacks, is_port, set, traffic};
+use super::private_fields::{SECRET, assert_lacks, set, traffic};
 use crate::client::calls::{events, propose, read, with, write};
 use crate::client::liar::fetch;
 use crate::client::scene::Scene;
@@ -144,9 +144,6 @@ fn a_retried_set_of_an_erased_record_is_not_denied(scene: &mut Scene<'_>) {
 }
 
 fn a_reused_id_conflicts_only_if_a_private_value_provably_differs(scene: &mut Scene<'_>) {
-    if is_port(scene) {
-        return;
-    }
     let reader = scene.sign_as_client_of("alice", "seller");
     scene.ok(&json!({ "call": "announce" }));
     scene.run(&format!("client readers --add {reader} --as alice"));
@@ -204,18 +201,11 @@ fn an_undeclared_value_is_never_sent(scene: &mut Scene<'_>) {
     ] {
         calls.push(write("entries.write", "orders/1", &nested.to_string()));
     }
-    if is_port(scene) {
-        calls.push(write("entries.write", "invoices/1", RECORD));
-    }
     assert_undeclared(scene, &calls);
 
     let traffic = traffic(scene, |scene| {
         scene.ok(&write("entries.write", "orders/1", order));
         scene.ok(&set("orders/1", &json!({ "item": "bolts" }), &json!({})));
-        if is_port(scene) {
-            let public = r#"{"seller":"alice","_private":{}}"#;
-            scene.ok(&write("entries.write", "invoices/1", public));
-        }
     });
     assert_lacks(&traffic, &["/v1/rules"]);
 }

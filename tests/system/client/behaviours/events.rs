@@ -59,8 +59,7 @@ fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {
     let client = scene.key("client").replace('/', "-");
     scene.run(&format!("client add {client} --as member-0"));
 
-    // The last event announces the client's reading key. Members show that operation in hex, which
-    // only Python and JavaScript decode.
+    // The last event announces the client's reading key. It is left out.
     let all = events(from, scene.settle() - from - 1, "");
 
     let mut rust = Rust::new(scene.place);

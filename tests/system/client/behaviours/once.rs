@@ -417,9 +417,6 @@ fn a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket(scene: &mut Scene<
     scene.settle();
     let (home, chain) = (scene.place.path(&scene.home), chain(scene));
     let ids = home.join(format!("ids/{chain}"));
-    if scene.name == "javascript" {
-        return assert!(!ids.exists(), "this client saves no ids");
-    }
     let client = secret(scene).public();
     let sample = Keystore::at(&home).kept(&chain, &client, &scene.key("sample"));
     let mut sample = sample.expect("it is readable").expect("it is saved");

@@ -1,6 +1,7 @@
 //! Records with private fields (`docs/reference/private-fields.md`).
 //!
-//! The command line and Rust's entries encrypt such fields. Every other call must refuse them.
+//! The command line, Rust's entries and the bindings encrypt such fields. Every call that takes an
+//! encoded operation must refuse them.
 
 use std::fs;
 use std::sync::{Arc, Mutex};
@@ -47,7 +48,7 @@ fn all_clients_behave_alike() {
         a_private_field_is_encrypted_or_refused,
         an_unknown_field_and_broken_json_are_refused,
         a_key_that_is_no_reader_changes_only_the_public_part,
-        an_agreement_on_private_fields_needs_a_client_that_checks_them,
+        an_agreement_on_private_fields_is_checked_and_accepted,
     ]);
 }
 
@@ -66,16 +67,12 @@ fn invoice(scene: &Scene<'_>, name: &str) -> String {
     format!("invoices/{}-{name}", scene.name)
 }
 
-pub(super) fn is_port(scene: &Scene<'_>) -> bool {
-    !scene.is_command_line() && scene.name != "rust"
-}
-
-/// Returns a record without a price. The command line adds the field `_private` itself.
+/// Returns a record without a price. Only Rust's `put` does not add the field `_private` itself.
 fn public(scene: &Scene<'_>) -> &'static str {
-    if scene.is_command_line() {
-        r#"{"seller":"alice","status":"due"}"#
-    } else {
+    if scene.name == "rust" {
         PUBLIC
+    } else {
+        r#"{"seller":"alice","status":"due"}"#
     }
 }
 
@@ -203,12 +200,10 @@ fn a_private_field_is_encrypted_or_refused(scene: &mut Scene<'_>) {
     encoded.extend(updates(&key, r#"{"price":"zeppelin"}"#));
     let mut entries = entry_writes(&key, "price");
 
-    if is_port(scene) {
-        encoded.append(&mut entries);
-        return assert_refused(scene, &encoded, "public fields");
-    }
     if scene.is_command_line() {
         entries.append(&mut encoded);
+    } else if scene.name != "rust" {
+        entries.extend(encoded.extract_if(.., |call| call["call"] != "submit"));
     }
     assert_refused(scene, &encoded, "public fields");
 
@@ -241,11 +236,7 @@ fn an_unknown_field_and_broken_json_are_refused(scene: &mut Scene<'_>) {
     let mut calls = conditions(&key, &misspelt);
     calls.extend(updates(&key, r#"{"pirce":"zeppelin"}"#));
     calls.extend(entry_writes(&key, "pirce"));
-    if is_port(scene) {
-        assert_refused(scene, &calls, "public fields");
-    } else {
-        assert_kept_secret(scene, &calls);
-    }
+    assert_kept_secret(scene, &calls);
 }
 
 fn nothing_is_sent_without_the_list_of_public_fields(scene: &mut Scene<'_>) {
@@ -270,10 +261,6 @@ fn a_key_that_is_no_reader_changes_only_the_public_part(scene: &mut Scene<'_>) {
     let mut record = scene.ok(&read("entries.read_json", &key));
     assert_eq!(record["status"], "paid");
     assert_lacks(&record.to_string(), &[SECRET]);
-    if is_port(scene) {
-        let groups = scene.ok(&read("private_groups", &key));
-        assert_eq!(groups, json!({ "seller": ["alice"] }));
-    }
 
     record["status"] = "due".into();
     scene.ok(&write("entries.write", &key, &record.to_string()));
@@ -284,7 +271,7 @@ fn a_key_that_is_no_reader_changes_only_the_public_part(scene: &mut Scene<'_>) {
     assert!(whole.contains(SECRET) && whole.contains("due"), "{whole}");
 }
 
-fn an_agreement_on_private_fields_needs_a_client_that_checks_them(scene: &mut Scene<'_>) {
+fn an_agreement_on_private_fields_is_checked_and_accepted(scene: &mut Scene<'_>) {
     let party = scene.sign_as_client_of("alice", "reader");
     scene.ok(&json!({ "call": "announce" }));
     scene.run(&format!("client readers --add {party} --as alice"));
@@ -294,10 +281,9 @@ fn an_agreement_on_private_fields_needs_a_client_that_checks_them(scene: &mut Sc
     let id = scene.place.json(&[&proposal[..], &options].concat())["id"].take();
     scene.settle();
 
-    if scene.is_command_line() {
+    // The Rust driver accepts below `Entries`, whose acceptances `private_fields::derived` tests.
+    if scene.name != "rust" {
         scene.ok(&accept(&id));
-    } else if is_port(scene) {
-        assert_refused(scene, &[accept(&id)], "cannot check");
     }
 }
 
@@ -312,10 +298,5 @@ fn a_narrow_scope_does_not_hide_the_private_fields(scene: &mut Scene<'_>) {
 
         let message = scene.fails(&write("put", &key, WHOLE), "failed");
         assert_lacks(&message, &[SECRET, REFUSED_BY_MEMBER]);
-    }
-
-    // The other clients take the list of public fields only with a proof, which needs `read`.
-    if is_port(scene) {
-        scene.ok(&put(&key, PUBLIC));
     }
 }

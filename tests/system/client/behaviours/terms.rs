@@ -180,8 +180,8 @@ fn a_rejected_acceptance_names_its_key(scene: &mut Scene<'_>) {
 }
 
 fn joint_owners_can_have_a_space_after_the_comma(scene: &mut Scene<'_>) {
-    // Rust takes the owner as a `Who`, whose text is that of the ledger.
-    if scene.name == "rust" {
+    // The libraries have no call that takes the owner as text.
+    if !scene.is_command_line() {
         return;
     }
     scene.sign_as_client_of("member-0", "owner");

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::private_fields::{assert_refused, is_port, set};
+use super::private_fields::{assert_refused, set};
 use crate::client::calls::read;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
@@ -71,10 +71,5 @@ fn a_public_field_cannot_pass_a_private_limit(scene: &mut Scene<'_>) {
     if scene.name != "rust" {
         calls.push(json!({ "call": "accept_update", "agreement": id }));
     }
-    let reason = if is_port(scene) {
-        "private totals"
-    } else {
-        "within"
-    };
-    assert_refused(scene, &calls, reason);
+    assert_refused(scene, &calls, "within");
 }

@@ -47,7 +47,7 @@ pub(crate) fn start<'a>(place: &'a Place, name: &str) -> Option<Box<dyn Driver +
             let python = crate::python::interpreter();
             let python = python.to_str().expect("a UTF-8 path");
             let (what, need) = ("behaviours of the Python client", "Python (./test)");
-            has(&[python, "-c", "import cryptography"], what, need).then_some(())?;
+            has(&[python, "--version"], what, need).then_some(())?;
             Box::new(Child::new(place, python, "clients/python/tests/driver.py"))
         }
         "javascript" => {
