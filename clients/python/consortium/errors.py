@@ -69,9 +69,6 @@ class Unreachable(Error):
 class NotCurrent(Unreachable):
     """No quorum has confirmed that a read has the newest state, so it returned nothing."""
 
-    height: int | None = None
-    """The height of the newest proved state, if there is one. A read `at` it needs no quorum."""
-
 
 class Incomplete(Error):
     """Some puts of `put_many` failed. `results` has each put's `Written` or error, in order."""

@@ -48,6 +48,11 @@ def exception(failure: Fields) -> errors.Error | ValueError:
     if kind == "invalid":
         return ValueError(printable(message))
 
+    if kind in ("refused", "access"):
+        message = f"{code}: {message}"
+    if failure.get("help"):
+        message += f"; {failure['help']}"
+
     error: errors.Error
     if kind == "confidential":
         error = ConfidentialError(code, message)

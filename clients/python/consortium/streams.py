@@ -2,7 +2,7 @@
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from .native import Blocking, Fields, Wait, call_now, finish, result_of, start
 
@@ -23,13 +23,13 @@ class AsyncStream(Generic[T, Position]):
         self._reading = threading.Lock()
         # The request for the next item outlives a cancelled wait, because it may just have ended.
         self._request: Call | None = None
-        self._position_before_request: Any = None
+        self._received = 0
 
     @property
     def position(self) -> Position:
         """Where a new stream continues after the items that this one has delivered."""
-        position: Position = call_now(self.handle, "position")
-        return self._position_before_request if self._request else position
+        position: Position = call_now(self.handle, "position", received=self._received)
+        return position
 
     def __aiter__(self) -> Self:
         return self
@@ -39,17 +39,16 @@ class AsyncStream(Generic[T, Position]):
             raise RuntimeError("another task or thread is already waiting for this stream")
         try:
             if not self._request:
-                self._position_before_request = self.position
                 self._request = start(self.handle, "next", {})
             await self._wait(self._request)
             request, self._request = self._request, None
             item = result_of(request)
+            if item is None:
+                raise StopAsyncIteration
+            self._received += 1
+            return self._convert(item)
         finally:
             self._reading.release()
-
-        if item is None:
-            raise StopAsyncIteration
-        return self._convert(item)
 
     async def close(self) -> None:
         """Releases the connection, and ends the iteration, also in another task or thread."""

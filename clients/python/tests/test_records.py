@@ -57,7 +57,7 @@ class Records(Ledger):
         for call in calls:
             self.assertRaises((Refused, ValueError), call)
         self.assertRaises(ValueError, ledger.list, at=datetime(2026, 1, 1))
-        self.assertRaises(Error, Client(self.urls, self.genesis()).put, "a", "b")
+        self.assertRaises(ValueError, Client(self.urls, self.genesis()).put, "a", "b")
 
     def test_a_transaction_makes_all_changes_or_none(self) -> None:
         ledger = self.client()

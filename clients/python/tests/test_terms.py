@@ -106,7 +106,7 @@ class Terms(Ledger):
         with self.failing("needs_vote"):
             alice.set_rules("invoices/", {})
         stricter = first.rules | {"they stay": "new != null"}
-        changed, again = (alice.set_rules("invoices/", stricter, id="stricter") for _ in range(2))
+        changed, again = (alice.set_rules("invoices/", stricter, replaces=1, id="stricter") for _ in range(2))
         self.assertEqual(changed.event, again.event)
         self.bob.put("invoices/1", '{"status": "paid"}')
 
@@ -207,9 +207,7 @@ class Terms(Ledger):
             self.assertEqual(write().event, result.event)
             return result
 
-        twice(
-            lambda: alice.create_space(space, "alice", readers="bob", hide_keys=hide_keys, id=space)
-        )
+        alice.create_space(space, "alice", readers="bob", hide_keys=hide_keys)
         first = twice(lambda: alice.put(one, "price 1", id=one))
         with self.failing("conflict"):
             alice.put(one, "price 9", id=one)

@@ -114,6 +114,20 @@ class Waiting(Ledger):
 
         self.assertEqual(asyncio.run(run()), [b"kept/%d" % number for number in range(5)])
 
+    def test_the_position_advances_while_a_stream_waits_for_its_prefix(self) -> None:
+        async def run() -> None:
+            async with self.asynchronous() as ledger:
+                feed = ledger.changes((await ledger.list()).position, prefix="quiet/")
+                waiting = asyncio.ensure_future(anext(feed))
+                await ledger.put("loud", "1")
+                present = (await ledger.list()).position
+                async with asyncio.timeout(TIMEOUT):
+                    while feed.position != present:
+                        await asyncio.sleep(0.02)
+                self.assertTrue(waiting.cancel())
+
+        asyncio.run(run())
+
     def test_closing_a_client_ends_a_stream_in_another_thread(self) -> None:
         url, server = self.silent_member()
         with self.client([url]) as ledger:

@@ -64,6 +64,12 @@ pub fn call(target: Option<&Handle>, method: &str, arguments: Value) -> Result<V
         return Ok(Handle::new(stream).into());
     }
 
+    if method == "position" {
+        let stream = target.get::<Stream>().ok_or_else(|| unknown(method))?;
+        let received = Arguments::parse(arguments, |given| given.optional("received"))?;
+        return Ok(stream.position(received));
+    }
+
     refuse_arguments(arguments)?;
     let client = target.get::<Client>();
     match (
@@ -73,7 +79,6 @@ pub fn call(target: Option<&Handle>, method: &str, arguments: Value) -> Result<V
         target.get::<Pages>(),
     ) {
         ("warnings", Some(client), _, _) => return Ok(client.take_warnings().into()),
-        ("position", _, Some(stream), _) => return Ok(stream.position()),
         ("close", Some(client), _, _) => client.close(),
         ("close", _, Some(stream), _) => stream.close(),
         ("close", _, _, Some(pages)) => pages.close(),

@@ -30,10 +30,17 @@ pub(crate) struct Stream {
     prefix: Bytes,
     /// The sequence number of the first transaction that is not delivered.
     end: Option<u64>,
-    /// A copy of the source's position, which can be read while `next` waits.
-    position: Mutex<Position>,
+    progress: Mutex<Progress>,
     source: PerProcess<tokio::sync::Mutex<Option<Source>>>,
     is_closed: watch::Sender<bool>,
+}
+
+/// A copy of the source's position, which can be read while `next` waits.
+struct Progress {
+    position: Position,
+    /// The number of items that `next` has returned.
+    items: u64,
+    before_last_item: Position,
 }
 
 enum Kind {
@@ -93,14 +100,25 @@ impl Stream {
             kind,
             prefix: given.or_default("prefix")?,
             end,
-            position: Mutex::new(from),
+            progress: Mutex::new(Progress {
+                position: from,
+                items: 0,
+                before_last_item: from,
+            }),
             source: PerProcess::new(),
             is_closed: watch::Sender::new(false),
         })
     }
 
-    pub(crate) fn position(&self) -> Value {
-        let position = *lock(&self.position);
+    /// Returns where to resume. If the program has `received` one item fewer than `next` has
+    /// returned, because that item is still on its way, the position comes before it.
+    pub(crate) fn position(&self, received: Option<u64>) -> Value {
+        let progress = lock(&self.progress);
+        let mut position = progress.position;
+        if received.is_some_and(|received| received < progress.items) {
+            position = progress.before_last_item;
+        }
+
         match self.kind {
             Kind::Events { .. } => position.sequence().into(),
             Kind::Entries { .. } | Kind::Changes => position.to_string().into(),
@@ -138,11 +156,14 @@ impl Stream {
 
             // The members skip the events that the filter excludes, possibly beyond the end.
             if let Some(end) = self.end.filter(|end| sequence >= Some(*end)) {
-                *lock(&self.position) = end.into();
+                lock(&self.progress).position = end.into();
                 break;
             }
-            *lock(&self.position) = source.position();
+            let mut progress = lock(&self.progress);
+            let before = std::mem::replace(&mut progress.position, source.position());
             if let Some(item) = item {
+                progress.items += 1;
+                progress.before_last_item = before;
                 return Ok(item);
             }
         }
@@ -150,7 +171,7 @@ impl Stream {
     }
 
     async fn connect(&self, connection: &Connection) -> Result<Source, Error> {
-        let from = *lock(&self.position);
+        let from = lock(&self.progress).position;
         let trust = connection.client.trust();
         match &self.kind {
             Kind::Entries { reveals } => {
