@@ -98,11 +98,11 @@ install_node() {
         tar -xzf - --strip-components 1 -C "$servers/node"
 }
 
-# Installs the dependencies of the Python client, its linter and its type checker.
+# Installs what the Python client is packed, linted and checked with, and its optional libraries.
 install_python_tools() {
     install python3 python3
-    python_with python mypy blake3==1.0.12 cryptography==51.0.1 ruff==0.17.9 mypy==2.5.0 \
-        build==1.6.1 'setuptools>=77'
+    python_with python maturin blake3==1.0.12 cryptography==51.0.1 ruff==0.17.9 mypy==2.5.0 \
+        maturin==1.17.3 wheel==0.48.0 'setuptools>=77'
 }
 
 # Adds the libraries with which the tests of `deliver` check its webhooks.

@@ -12,7 +12,7 @@ permissions:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 75
     # The program must be linked against Debian 12's C library in order to run there. The checks
     # create namespaces and mounts, which needs a privileged container.
     container:

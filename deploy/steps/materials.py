@@ -1,7 +1,7 @@
 """Writes the bill of materials (CycloneDX) and the third-party licences of a release.
 
-The argument is the working directory of deploy/release. Both lists cover the crates that a default
-build for this machine compiles, apart from those that only tests or build scripts use. They also
+The argument is the working directory of deploy/release. Both lists cover the crates of the program
+and of the clients' native modules, apart from those that only tests or build scripts use. They also
 cover the scripts, fonts and icons in the manual and the offline verifier, so build those first.
 """
 
@@ -41,9 +41,9 @@ The manual in the directory html and the offline verifier contain the following
 scripts, fonts and icons. Their notices follow the list of crates.
 """
 CRATES_HEADER = """
-The program contains the Rust standard library (Copyright The Rust Project
-Developers, MIT OR Apache-2.0) and the following crates. The licence files that
-they are distributed with follow the list.
+The program and the native modules of the clients contain the Rust standard
+library (Copyright The Rust Project Developers, MIT OR Apache-2.0) and crates of
+the following list. The licence files that they are distributed with follow it.
 """
 
 

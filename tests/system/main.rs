@@ -43,6 +43,7 @@ mod monitoring;
 mod observers;
 mod operations;
 mod overlay;
+mod packages;
 mod private_fields;
 mod production;
 mod protected_keys;

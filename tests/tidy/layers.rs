@@ -8,8 +8,12 @@ use crate::{SOURCES, at, check, fail, on_cycles, top_level_imports};
 
 const RECORDS: &str = "src/business/records/";
 
-/// The two clients, each of which has a table of its layers in `lib.rs`.
-const CLIENTS: [&str; 2] = ["src/client/", "src/business/client/"];
+/// The two clients and the crate that binds them. Each has a table of its layers in `lib.rs`.
+const CLIENTS: [&str; 3] = [
+    "src/client/",
+    "src/business/client/",
+    "src/business/bindings/core/",
+];
 
 /// The two crates of the command line.
 const COMMAND_LINES: [&str; 2] = ["src/cli/", "src/business/cli/"];

@@ -4,8 +4,15 @@
 //! are included with `#[path]` or `include!`, are not seen.
 
 /// The directories in `src` that group several crates.
-pub(crate) const FAMILIES: [&str; 6] =
-    ["base", "business/lab", "business", "lab", "member", "tools"];
+pub(crate) const FAMILIES: [&str; 7] = [
+    "base",
+    "business/bindings",
+    "business/lab",
+    "business",
+    "lab",
+    "member",
+    "tools",
+];
 
 /// One file: as written, and as tokens without comments and strings.
 pub(crate) struct Source {

@@ -6,7 +6,7 @@
 //! its language.
 //!
 //! Invariants:
-//! - A call with an unknown or invalid argument has no effect. Enforced by `Arguments::parse`.
+//! - A call with an unknown or invalid argument has no effect. Enforced by `Arguments`.
 //! - The callback of a call runs exactly once. Enforced by `Completion`.
 //! - A forked process neither uses nor closes its parent's connections. Enforced by `PerProcess`.
 

@@ -2,9 +2,8 @@
 //!
 //! A stream connects at its first `next`, and from its last position in a forked process.
 //!
-//! Invariants:
-//! - A `next` that fails or is cancelled loses no item. The sources guarantee that, and an event
-//!   stays in `Events::held` until it has been decrypted.
+//! A `next` that fails or is cancelled loses no item. The Rust client's streams guarantee that, and
+//! an event is held here until it has been decrypted.
 
 use std::sync::{Arc, Mutex};
 
