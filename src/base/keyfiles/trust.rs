@@ -63,7 +63,11 @@ fn extra_roots_path() -> Option<PathBuf> {
 
 fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let file = pem::read_file(path).map_err(|error| error.to_string())?;
-    let found = pem::certificates(&file).map_err(|error| error.to_string())?;
+    parse_roots(&file)
+}
+
+fn parse_roots(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = pem::certificates(file).map_err(|error| error.to_string())?;
     if found
         .iter()
         .any(|certificate| webpki::anchor_from_trusted_cert(certificate).is_err())
@@ -190,6 +194,20 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// Trusts the certificates in the content of a file.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why `content` cannot be used.
+    pub fn from_pem(content: &[u8]) -> Result<Self, String> {
+        let roots = parse_roots(content)?;
+        let Ok(source) = Renewed::new(Vec::new(), move || Ok::<_, !>(Anchors::of(roots.clone())));
+        Ok(Self {
+            sources: vec![Arc::new(source)],
+            names: vec!["the given certificates".to_owned()],
+        })
+    }
+
     /// Trusts the [`system_roots`].
     pub fn system() -> Self {
         let mut paths = Vec::from(SYSTEM_DIRS.map(PathBuf::from));

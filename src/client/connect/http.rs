@@ -16,7 +16,7 @@ use consortium_keyfiles::trust::ServerCheck;
 use consortium_outbound::{Client, Connector, Proxying, RequestError, cause, root_cause};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use hyper::{Method, Request, Response, StatusCode};
 use rustls::CertificateError;
 use rustls::sign::CertifiedKey;
@@ -50,6 +50,7 @@ pub(crate) struct ConnectionPool {
     /// The header for the user name and password in the address.
     password: Option<HeaderValue>,
     token: Option<Arc<Token>>,
+    headers: HeaderMap,
     /// Whether the pool is for access with the ledger's keys.
     pub(crate) is_for_keys: bool,
     identity: Option<Arc<Renewed<CertifiedKey>>>,
@@ -102,6 +103,7 @@ impl ConnectionPool {
             } else {
                 None
             },
+            headers: credentials.headers.clone(),
             identity,
             is_for_keys: false,
             client,
@@ -118,6 +120,7 @@ impl ConnectionPool {
             base: parse_address(address)?.1,
             password: None,
             token,
+            headers: HeaderMap::new(),
             identity: None,
             is_for_keys: true,
             client: client_of(Connector::new(check, None, Proxying::Https)),
@@ -212,6 +215,7 @@ impl ConnectionPool {
         let mut request = request.map_err(|error| AskError::Broken(error.to_string()))?;
 
         let headers = request.headers_mut();
+        headers.extend(self.headers.clone());
         headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
         if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization.clone());

@@ -13,7 +13,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::ClientError;
-use crate::error::bad_file;
+use crate::error::{bad_file, invalid};
 
 /// The certificate authorities that are trusted for a member's address or its reverse proxy.
 ///
@@ -65,6 +65,18 @@ impl Roots {
     /// Fails like [`Roots::and_file`].
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ClientError> {
         Self::none().and_file(path.as_ref())
+    }
+
+    /// Like [`Roots::from_file`], for certificates that the program has in memory.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if `content` contains no valid certificate.
+    pub fn from_pem(content: &[u8]) -> Result<Self, ClientError> {
+        Ok(Self {
+            trust: Trust::from_pem(content).map_err(invalid)?,
+            pinned: None,
+        })
     }
 
     /// Trusts exactly the first certificate in the file of a member on this machine, whatever its

@@ -7,8 +7,8 @@ use consortium_client::blocks::Genesis;
 use consortium_client::crypto::{Digest, SecretKey};
 use consortium_client::entries::Entries;
 use consortium_client::{
-    Api, AskError, Credentials, CredentialsFile, Discovery, HttpTransport, Keystore, Members,
-    Options, Roots, TrustRoot, other_ledger,
+    Api, AskError, Bytes, Credentials, CredentialsFile, Discovery, HttpTransport, Keystore,
+    Members, Options, Roots, TrustRoot, other_ledger,
 };
 use consortium_engine_client::unstable::random_bytes;
 use tokio::sync::OnceCell;
@@ -203,6 +203,11 @@ fn members(given: &mut Arguments) -> Result<Vec<Member>, Error> {
         ));
     }
 
+    let defaults: Credentials = given.or_default("default_credentials")?;
+    for member in &mut members {
+        member.credentials = member.credentials.clone().or(&defaults);
+    }
+
     // A member that is listed twice would count twice towards f + 1 answers.
     let mut bases = Vec::new();
     for member in &members {
@@ -239,9 +244,9 @@ impl Argument for Member {
     fn from_value(value: Value) -> Result<Self, Error> {
         Arguments::parse(value, |given| {
             let url = given.required("url")?;
-            let mut text = |name| given.optional::<String>(name);
+            let mut credentials = shareable_credentials(given)?;
 
-            let mut credentials = Credentials::default();
+            let mut text = |name| given.optional::<String>(name);
             match (text("token")?, text("token_file")?) {
                 (Some(token), None) => credentials = credentials.with_token(&token)?,
                 (None, Some(path)) => credentials = credentials.with_token_file(path)?,
@@ -261,6 +266,50 @@ impl Argument for Member {
                 }
             }
             Ok(Self { url, credentials })
+        })
+    }
+}
+
+impl Argument for Credentials {
+    fn from_value(value: Value) -> Result<Self, Error> {
+        Arguments::parse(value, shareable_credentials)
+    }
+}
+
+/// Reads the credentials that may also be given for all members at once, which a token may not.
+fn shareable_credentials(given: &mut Arguments) -> Result<Credentials, Error> {
+    let mut credentials = Credentials::default();
+    for Header { name, value } in given.or_default::<Vec<Header>>("headers")? {
+        credentials = credentials.with_header(&name, &value)?;
+    }
+
+    let mut pem = |name| given.optional::<Bytes>(name);
+    if let Some(content) = pem("ca_pem")? {
+        credentials = credentials.with_roots(Roots::from_pem(&content)?);
+    }
+    match (pem("certificate_pem")?, pem("key_pem")?) {
+        (Some(certificate), Some(key)) => {
+            Ok(credentials.with_client_certificate_pem(&certificate, &key)?)
+        }
+        (None, None) => Ok(credentials),
+        (Some(_), None) | (None, Some(_)) => {
+            Err(Error::invalid("give certificate and key together"))
+        }
+    }
+}
+
+struct Header {
+    name: String,
+    value: String,
+}
+
+impl Argument for Header {
+    fn from_value(value: Value) -> Result<Self, Error> {
+        Arguments::parse(value, |given| {
+            Ok(Self {
+                name: given.required("name")?,
+                value: given.required("value")?,
+            })
         })
     }
 }

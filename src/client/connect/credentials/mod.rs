@@ -23,7 +23,7 @@ use consortium_keyfiles::pem::{self, PemError};
 use consortium_keyfiles::protected;
 use consortium_keyfiles::renewed::Renewed;
 use consortium_util::text_file;
-use hyper::header::HeaderValue;
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
@@ -37,9 +37,9 @@ const TOKEN_BYTES_MAX: usize = 8_000;
 /// The maximum size of a file with credentials, so that a wrong path cannot exhaust the memory.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// The token, the trusted certificates and the client certificate for one member.
+/// The token, the trusted certificates, the client certificate and further headers for one member.
 ///
-/// All three are optional. Pass them to [`Api::with_credentials`](crate::Api::with_credentials),
+/// All are optional. Pass them to [`Api::with_credentials`](crate::Api::with_credentials),
 /// or read those of several members from a [`CredentialsFile`].
 ///
 /// ```no_run
@@ -57,6 +57,7 @@ pub struct Credentials {
     pub(crate) token: Option<Arc<Token>>,
     pub(crate) roots: Option<Roots>,
     pub(crate) identity: Option<Arc<Renewed<CertifiedKey>>>,
+    pub(crate) headers: HeaderMap,
 }
 
 impl Credentials {
@@ -134,6 +135,45 @@ impl Credentials {
         Ok(Self { identity, ..self })
     }
 
+    /// Like [`Credentials::with_client_certificate`], with the contents of the two files.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if either is invalid, or if the key is not the certificate's.
+    pub fn with_client_certificate_pem(
+        self,
+        certificate: &[u8],
+        key: &[u8],
+    ) -> Result<Self, ClientError> {
+        let pair = pem::certificates(certificate).and_then(|chain| pem::certified_key(chain, key));
+        let pair = pair.map_err(invalid)?;
+        let Ok(identity) = Renewed::new(Vec::new(), move || Ok::<_, !>(pair.clone()));
+        let identity = Some(Arc::new(identity));
+        Ok(Self { identity, ..self })
+    }
+
+    /// Sends a header with every request, for example the key for a gateway in front of the member.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the header is invalid, or is `Authorization`.
+    pub fn with_header(mut self, name: &str, value: &str) -> Result<Self, ClientError> {
+        let (Ok(name), Ok(mut value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+        else {
+            return Err(invalid("a header needs a valid name and one line of text"));
+        };
+        // Only a token and a password are protected from plain HTTP and from other members.
+        if name == AUTHORIZATION {
+            return Err(invalid(
+                "give a token, or NAME:PASSWORD@ in the address, instead of an Authorization header",
+            ));
+        }
+
+        value.set_sensitive(true);
+        self.headers.insert(name, value);
+        Ok(self)
+    }
+
     /// Returns whether a token was given.
     pub fn has_token(&self) -> bool {
         self.token.is_some()
@@ -142,7 +182,10 @@ impl Credentials {
     /// Takes from `defaults` the parts that these credentials lack.
     #[must_use]
     pub fn or(self, defaults: &Self) -> Self {
+        let mut headers = defaults.headers.clone();
+        headers.extend(self.headers);
         Self {
+            headers,
             token: self.token.or_else(|| defaults.token.clone()),
             roots: self.roots.or_else(|| defaults.roots.clone()),
             identity: self.identity.or_else(|| defaults.identity.clone()),
