@@ -41,11 +41,6 @@ export function detach(proof) {
   return { rest, content: decode(proof.slice(start, end)) };
 }
 
-/** Reverses `detach`. @param {string} proof @param {Uint8Array} content */
-export function attach(proof, content) {
-  return OPENING + FIELD + hex(content) + END + proof.slice(OPENING.length);
-}
-
 /** @param {string} digits */
 function decode(digits) {
   need(digits.length <= 2 * ATTACHMENT_BYTES_MAX, "the attachment is too long");

@@ -10,8 +10,9 @@
 // - A seat counts once, however many addresses or answers carry its attestation.
 // - An attestation that is malformed or too high is ignored, so it never spoils the others.
 
-import { bytes, hex, parseExactly, unhex } from "./bytes.js";
+import { bytes, hex, parseExactly, timeOf, unhex } from "./bytes.js";
 import { isSigned } from "./ed25519.js";
+import { NotCurrent } from "./errors.js";
 import { hash } from "./hashes.js";
 import { viewChainOf } from "./proofs.js";
 import { stepsTo, WITHOUT_STEPS } from "./view-chain.js";
@@ -19,6 +20,7 @@ import { faultsOf } from "./views.js";
 
 /** @import { Ask } from "./members.js" */
 /** @import { Proved, Verifier } from "./proofs.js" */
+/** @import { Moment } from "./queries.js" */
 /** @import { KnownSteps } from "./views.js" */
 /**
  * @typedef {object} Attestation One member's promise.
@@ -122,10 +124,47 @@ export class Tally {
     return count;
   }
 
+  /**
+   * Throws `NotCurrent` unless a quorum confirms the state of `proved`, or it is about the past.
+   * @param {Proved} proved
+   */
+  requireCurrent(proved) {
+    const { height, time } = proved.certified;
+    const { confirmed, quorum } = this.count(height);
+    if (confirmed >= quorum || isAboutPast(proved)) return;
+
+    const age = duration((Date.now() - Date.parse(time)) / 1000);
+    const newest = `the newest proved state is block ${height}, made ${age} ago`;
+    const details = `only ${confirmed} of the ${quorum} needed; ${newest}`;
+    throw new NotCurrent(`no quorum has confirmed that the answer is current (${details})`, height);
+  }
+
   /** @param {number} number A view that has been verified. */
   #view(number) {
     return /** @type {KnownSteps} */ (viewChainOf(this.#verifier).stepsTo(number)).view;
   }
+}
+
+/**
+ * Returns whether a query names only moments that its proved state already includes. No later block
+ * can change such an answer, so it needs no quorum.
+ * @param {Proved & {query?: {name: string, at?: Moment, since?: Moment, until?: Moment}}} proved
+ */
+function isAboutPast({ query, certified }) {
+  const moments = query?.name === "diff" ? [query.since, query.until] : [query?.at];
+  return moments.every((moment) => {
+    if (!moment) return false;
+    if ("height" in moment) return moment.height <= certified.height;
+    return timeOf(moment.microseconds) < certified.time;
+  });
+}
+
+/** Writes a duration in its two largest units, for example `3m 20s`. @param {number} seconds */
+function duration(seconds) {
+  const count = (/** @type {number} */ unit) => Math.floor(Math.max(seconds, 0) / unit);
+  if (count(86400) > 0) return `${count(86400)}d ${count(3600) % 24}h`;
+  if (count(3600) > 0) return `${count(3600)}h ${count(60) % 60}m`;
+  return count(60) > 0 ? `${count(60)}m ${count(1) % 60}s` : `${count(1)}s`;
 }
 
 /**

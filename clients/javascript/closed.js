@@ -4,7 +4,6 @@
 import { AccessError } from "./access.js";
 import { bytes, compare, join, startsWith } from "./bytes.js";
 import { LedgerError } from "./errors.js";
-import { isRefusal } from "./members.js";
 
 /** @import { Closing } from "./answers.js" */
 /** @import { ProvedPage } from "./proofs.js" */
@@ -35,18 +34,6 @@ export async function closingOf(read, query, error) {
   });
   if (!found) throw error;
   return found;
-}
-
-/**
- * Returns the closing that contains `key`, if the members have begun to drop its keys. A ledger
- * that cannot be asked about closings counts as having none.
- * @param {(query: Query) => Promise<ProvedPage>} read @param {Uint8Array} key
- */
-export async function closingAt(read, key) {
-  const found = await readClosing(read, key).catch((error) => {
-    if (!(error instanceof AccessError) && !isRefusal(error)) throw error;
-  });
-  return found?.closing ?? null;
 }
 
 /** @param {(query: Query) => Promise<ProvedPage>} read @param {Uint8Array} key */

@@ -100,17 +100,6 @@ export function readHeader(envelope) {
 }
 
 /**
- * Returns the epoch of an encrypted value in an operation, or null for any other value.
- * @param {Uint8Array | null} [value]
- */
-export function sealedEpoch(value) {
-  if (!value) return null;
-  if (isEnvelope(value)) return readHeader(value).epoch;
-  const epoch = Number(SEALED_STAND_IN.exec(text(value) ?? "")?.[1]);
-  return epoch < 2 ** 32 ? epoch : null;
-}
-
-/**
  * Returns what the state keeps of an envelope's stand-in in an operation, or null for other values.
  * @param {Uint8Array | null} value
  */

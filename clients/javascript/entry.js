@@ -6,27 +6,8 @@ import { text } from "./bytes.js";
 import { shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
 import { hasInexactNumber, parseWithJsonNumbers } from "./json.js";
-import { groupsIn } from "./private-fields.js";
-import { momentOf } from "./queries.js";
 
-/** @import { Content } from "./index.js" */
-/**
- * @typedef {object} Opened What a stored value has turned out to be.
- * @property {Content} content
- * @property {Uint8Array} [value]
- * @property {Uint8Array} [key] The plain key, if it is known.
- * @property {string} [problem]
- * @property {Uint8Array} [salt] The salt of a forgettable value that is not confidential.
- * @property {boolean} [isDecrypted]
- */
-/**
- * @typedef {object} Facts What is known about the write.
- * @property {number | null} [version]
- * @property {number} [height]
- * @property {string} [time]
- * @property {string | null} [client]
- * @property {string[]} [signers]
- */
+/** @import { Content, PlainEntry } from "./index.js" */
 
 /** @type {Record<Content, string>} */
 const ADVICE = {
@@ -42,31 +23,29 @@ export class Entry {
   /** The value is private, so that logging an entry does not copy a secret. */
   #value;
 
-  /** @param {Uint8Array} storedKey @param {Opened} opened @param {Facts} [facts] */
-  constructor(storedKey, opened, facts = {}) {
-    this.#value = opened.value ?? null;
-    this.key = opened.key ?? storedKey;
-    this.storedKey = storedKey;
-    this.content = opened.content;
-    this.problem = opened.problem ?? null;
-
-    const moment = momentOf(facts.time);
-    this.version = facts.version ?? null;
-    this.height = facts.height ?? null;
-    this.timeUs = moment && "microseconds" in moment ? Number(moment.microseconds) : null;
-    this.client = facts.client ?? null;
-    this.signers = facts.signers ?? [];
-  }
-
-  /** The companies that can read each group of private fields, which the value lacks. */
-  get privateGroups() {
-    return this.#value ? groupsIn(this.#value) : {};
+  /** @param {Omit<PlainEntry, "value"> & {value: Uint8Array | null}} found */
+  constructor(found) {
+    this.#value = found.value;
+    this.key = found.key;
+    this.storedKey = found.storedKey;
+    this.content = found.content;
+    this.problem = found.problem;
+    this.version = found.version;
+    this.height = found.height;
+    this.timeUs = found.timeUs;
+    this.client = found.client;
+    this.signers = found.signers;
+    this.hiddenFields = found.hiddenFields;
+    this.breach = found.breach;
   }
 
   /** Returns the value, or null if the key is absent. Throws for any other content. */
   value() {
-    if (this.content !== "value" && this.content !== "absent") throw noValue(this);
-    return this.#value;
+    const { key, content, problem } = this;
+    if (content === "value" || content === "absent") return this.#value;
+
+    const message = `the entry ${shown(key)} is ${content}${problem ? `: ${problem}` : ""}`;
+    throw new LedgerError(content, message, ADVICE[content]);
   }
 
   text() {
@@ -84,22 +63,30 @@ export class Entry {
     checkCall("json(", ["exact"], options, surplus);
     const written = this.text();
     if (written === null) return null;
-
-    const subject = `the value of ${shown(this.key)}`;
-    let parsed;
-    try {
-      parsed = JSON.parse(written);
-    } catch {
-      // The parser's message would quote the value, which may be a secret.
-      throw new LedgerError("not_json", `${subject} is not JSON`, "Get it with text().");
-    }
-    if (options?.exact) return parseWithJsonNumbers(written);
-    if (hasInexactNumber(written)) {
-      const message = `${subject} has a number that JavaScript may round`;
-      throw new LedgerError("not_json", message, "Get it with json({ exact: true }).");
-    }
-    return parsed;
+    return parseJson(written, `the value of ${shown(this.key)}`, options);
   }
+}
+
+/**
+ * Parses JSON, and never rounds a number.
+ * @param {string} written @param {string} subject Names the JSON in an error.
+ * @param {{exact?: boolean}} [options]
+ */
+export function parseJson(written, subject, options) {
+  let parsed;
+  try {
+    parsed = JSON.parse(written);
+  } catch {
+    // The parser's message would quote the value, which may be a secret.
+    throw new LedgerError("not_json", `${subject} is not JSON`, "Get it with text().");
+  }
+
+  if (options?.exact) return parseWithJsonNumbers(written);
+  if (hasInexactNumber(written)) {
+    const message = `${subject} has a number that JavaScript may round`;
+    throw new LedgerError("not_json", message, "Use the option { exact: true }.");
+  }
+  return parsed;
 }
 
 /** Tells a follower to drop the keys under `prefix` from its copy, and to list them again. */
@@ -108,10 +95,4 @@ export class Reload {
   constructor(prefix) {
     this.prefix = prefix;
   }
-}
-
-/** Returns the error for a call that needs the value of `entry`. @param {Entry} entry */
-export function noValue({ key, content, problem }) {
-  const message = `the entry ${shown(key)} is ${content}${problem ? `: ${problem}` : ""}`;
-  return new LedgerError(content, message, ADVICE[content]);
 }

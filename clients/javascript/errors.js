@@ -25,11 +25,12 @@ export class ProofError extends Error {
 /** The ledger said no, or no member answered. */
 export class LedgerError extends Error {
   name = "LedgerError";
-  /**
-   * Where a transaction executed and changed nothing: the proof of that.
-   * @type {import("./proofs.js").ProvedTransaction | undefined}
-   */
-  proved;
+  /** The block in which a write executed and changed nothing. @type {number | null} */
+  height = null;
+  /** Fetches the proof of that. @type {(() => Promise<unknown>) | undefined} */
+  prove;
+  /** The field of a record that is at fault. @type {string | undefined} */
+  field;
   /** The message of the business rule that rejected it. @type {string | undefined} */
   rule;
   /** The key at which a transaction or an agreement failed. @type {Uint8Array | undefined} */
@@ -54,23 +55,13 @@ export class LedgerError extends Error {
   }
 }
 
-/** Returns the error for a proof file that would show values which were not asked for. */
-export function hasNeighboursError() {
-  return new LedgerError(
-    "proof_has_neighbours",
-    "the proof would also show other records that the ledger stores next to this one",
-    "Move the ledger to format 7, or use withNeighbours if the recipient may see them.",
-  );
-}
-
 /** No quorum has confirmed that a read has the newest state, so it returned nothing. */
 export class NotCurrent extends LedgerError {
   name = "NotCurrent";
 
-  /** @param {string} details @param {number | null} height That of the newest proved state. */
-  constructor(details, height) {
-    const message = `no quorum has confirmed that the answer is current (${details})`;
-    const past = height === null ? "" : `, or read the past with the option at: ${height}`;
+  /** @param {string} message @param {number | null} height That of the newest proved state. */
+  constructor(message, height) {
+    const past = height === null ? "" : `, or read the past at the height ${height}`;
     super("not_current", message, `Try again when the members are back${past}.`);
     this.status = 503;
     this.height = height;

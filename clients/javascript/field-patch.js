@@ -1,11 +1,7 @@
 // @ts-check
-// Sets the top-level fields of a JSON object exactly as members do, and changes no other byte.
-//
-// The client needs this for confidential and forgettable records, which members cannot read. A
-// record is never parsed and written again, because that would change its exact decimals.
+// Finds the top-level fields of a JSON object as they are written, with their exact decimals.
 
-import { bytes, text } from "./bytes.js";
-import { LedgerError } from "./errors.js";
+import { bytes } from "./bytes.js";
 
 /**
  * @typedef {object} Field
@@ -53,72 +49,4 @@ export function fieldsOf(json) {
     }
   }
   return fields;
-}
-
-/**
- * Compares strings by their characters, and all other values as they are written.
- * @param {string} one @param {string} other
- */
-function isSameValue(one, other) {
-  const areStrings = one.startsWith('"') && other.startsWith('"');
-  return one === other || (areStrings && JSON.parse(one) === JSON.parse(other));
-}
-
-/** @param {string} reason */
-const unmet = (reason) =>
-  new LedgerError("unmet", `${reason}, so nothing was sent`, "Read the record, and decide again.");
-
-/** The fields to set in a record, and the values that its fields must have before. */
-export class Patch {
-  #new;
-  #old;
-
-  /** @param {string} fields @param {string} [expected] */
-  constructor(fields, expected = "{}") {
-    this.fields = fields;
-    this.expected = expected;
-    this.#new = fieldsOf(fields);
-    this.#old = fieldsOf(expected);
-    if (this.#new.size === 0) throw new RangeError("at least one field must be set");
-    if ([...this.#old.values()].some(({ value }) => /^[[{]/.test(value))) {
-      throw new TypeError("an expected value must be a string, a number, true, false or null");
-    }
-  }
-
-  /**
-   * Returns the changed record. Throws the code `unmet` if members would reject that.
-   * @param {Uint8Array | null} record
-   */
-  apply(record) {
-    if (!record) throw unmet("the record does not exist");
-    const json = text(record) ?? "";
-    let present;
-    try {
-      present = fieldsOf(json);
-    } catch {
-      // The parser's message could quote a secret.
-      throw unmet("the value is not a JSON object");
-    }
-
-    for (const [name, { quotedName, value }] of this.#old) {
-      if (isSameValue(present.get(name)?.value ?? "null", value)) continue;
-      throw unmet(`the field ${quotedName} does not have the expected value`);
-    }
-
-    let copied = json.indexOf("{") + 1;
-    let changed = json.slice(0, copied);
-    for (const [name, old] of present) {
-      const start = old.end - old.value.length;
-      changed += json.slice(copied, start) + (this.#new.get(name) ?? old).value;
-      copied = old.end;
-    }
-
-    let comma = present.size > 0 ? "," : "";
-    for (const [name, { quotedName, value }] of this.#new) {
-      if (present.has(name)) continue;
-      changed += `${comma}${quotedName}:${value}`;
-      comma = ",";
-    }
-    return bytes(changed + json.slice(copied));
-  }
 }

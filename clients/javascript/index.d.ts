@@ -16,8 +16,12 @@ export function printable(text: unknown): string;
 
 // --- Connecting ---
 
-/** The part of the global `fetch` that the client uses. It must honour `redirect` and `signal`. */
-export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+declare const option: unique symbol;
+/** What a function of `consortium-client/node` returns for the option with this name. */
+export interface Setting<Option extends string> {
+  readonly [option]: Option;
+}
+
 export type HeaderList = Headers | Record<string, string> | [string, string][];
 
 export interface CredentialsOptions {
@@ -27,45 +31,27 @@ export interface CredentialsOptions {
   token?: string;
   /** Headers for this member only. */
   headers?: HeaderList;
-  /** The `fetch` for this member, for example `tlsFetch` from `consortium-client/node`. */
-  fetch?: Fetch;
-}
-
-/** One member's credentials. Unlike a plain object, printing it shows no secret. */
-export class Credentials {
-  #private;
-  constructor(options: CredentialsOptions);
-  /** The member's address, without any password. */
-  readonly url: string;
+  /** The certificates for this member, from `tlsFetch`. */
+  fetch?: Setting<"fetch">;
 }
 
 interface ConnectBase {
   /** The members' addresses. By default, those in `credentials`. */
   members?: string | string[];
-  credentials?: Iterable<Credentials | CredentialsOptions>;
+  /** The credentials for each member, or a file from `loadCredentials`. */
+  credentials?: CredentialsOptions[] | Setting<"credentials">;
   /** Headers for every member. Secrets belong in `credentials`. */
   headers?: HeaderList;
-  /** The `fetch` for every member that has none of its own. */
-  fetch?: Fetch;
+  /** The certificates for every member that has none of its own, from `tlsFetch`. */
+  fetch?: Setting<"fetch">;
   /** The key that signs writes. A client without one can only read. */
   key?: Key;
   /** How long the members are asked for one thing. The default is 30,000. */
   timeoutMs?: number;
-  /** Where the client remembers confidential spaces. By default it does so in memory. */
-  pins?: PinStore;
-  /**
-   * Signs concurrent puts together: those of one `directory`, or `any`. The proof of such a put
-   * shows the keys and values of its whole group. Without it, puts share only requests.
-   */
-  grouping?: "directory" | "any";
-}
-
-/** For example a `Map`, or `pinFiles()` from `consortium-client/node`. */
-export interface PinStore {
-  get(name: string): string | null | undefined | Promise<string | null | undefined>;
-  set(name: string, text: string): unknown;
-  /** Without it, an entry that is no longer needed is set to the empty text. */
-  delete?(name: string): unknown;
+  /** Another home directory than `CONSORTIUM_HOME` or `~/.consortium`, from `pinFiles`. */
+  pins?: Setting<"pins">;
+  /** Lets any concurrent writes form a group, so that the proof of each shows the others. */
+  grouping?: "any";
 }
 
 /** The client trusts only `genesis` (the content of `genesis.json`), or its digest `chain`. */
@@ -83,7 +69,6 @@ export class Key {
   readonly public: string;
   /** Returns the content of a key file, which is secret. */
   toText(): Promise<string>;
-  sign(message: Uint8Array): Promise<Uint8Array>;
 }
 
 // --- Writes ---
@@ -129,15 +114,6 @@ export interface NewSpace extends Rules {
   readers?: string[];
   /** Hides the names of the keys from everyone but the readers. */
   hideKeys?: boolean;
-}
-
-export interface SpaceChange {
-  owner?: string;
-  addWriters?: string[];
-  removeWriters?: string[];
-  mode?: Mode;
-  keepVersions?: number;
-  keepSeconds?: number;
 }
 
 // --- Results ---
@@ -190,23 +166,11 @@ export interface ProvedValue extends Proved {
   value: Uint8Array | null;
 }
 
-/**
- * A key that f + 1 members report as absent, because the token's scope allows no proof of that.
- * Such a token also gets a closed key in this form, but with the `value` that f + 1 members serve.
- */
-export interface ReportedAbsence {
-  kind: "value";
-  key: Uint8Array;
-  value: null;
-  certified: null;
-  proof: null;
-}
-
 /** One version of a key. */
 export interface Version {
   key: Uint8Array;
   state: "present" | "deleted" | "forgotten";
-  /** In a forgettable space, the value's salted digest. See `Client.reveal`. */
+  /** In a forgettable space, the value's salted digest. */
   value: Uint8Array | null;
   /** Counts the changes of the key, from 1. */
   version: number;
@@ -215,18 +179,6 @@ export interface Version {
   client: string;
   /** The name that `client` had at the time, or an agreement's signers separated by commas. */
   signer: string | null;
-  /** In a confidential space, the key that the ledger stores. */
-  storedKey?: Uint8Array;
-  /** In a confidential space, the value that the ledger stores. */
-  envelope?: Uint8Array;
-  error?: undefined;
-}
-
-/** A confidential version that this client cannot open. A hidden `key` is the stored one. */
-export interface UnreadableVersion extends Omit<Version, "state" | "value" | "error"> {
-  state: "unreadable";
-  value: null;
-  error: ConfidentialError;
 }
 
 /** A version that existed, but is no longer retained. */
@@ -239,15 +191,9 @@ export interface DroppedVersion {
   time?: undefined;
   client?: undefined;
   signer?: undefined;
-  error?: undefined;
 }
 
-export type Entry = Version | DroppedVersion | UnreadableVersion;
-
-export interface ProvedRecord extends Proved {
-  /** Null if the key had never been written. */
-  entry: Entry | null;
-}
+export type Entry = Version | DroppedVersion;
 
 export interface Difference {
   key: Uint8Array;
@@ -312,12 +258,10 @@ export interface ProvedPage extends Proved {
   /** Members have not verified them. A subject is a signing key or the id of a space. */
   signatures?: { subject: string; signer: string; signature: Uint8Array }[];
   closings?: Closing[];
-  /** With `skipClosed`: the closed prefixes just before this page. Their keys still exist. */
-  closed?: Closing[];
 }
 
 /** The whole answer to one query. It lacks only the keys under the prefixes in `closed`. */
-export type WholeAnswer = Omit<ProvedPage, keyof Proved | "kind" | "closed"> & {
+export type WholeAnswer = Omit<ProvedPage, keyof Proved | "kind"> & {
   closed: Closing[];
 };
 
@@ -336,18 +280,6 @@ export interface Closing {
   forgettable: boolean;
   /** The members that have agreed, each with the location of its copy if it has one. */
   copies: { member: string; location: string | null }[];
-}
-
-export interface RangePaging extends Paging {
-  /** Continues after a closed prefix that no member serves, instead of throwing `closed`. */
-  skipClosed?: boolean;
-}
-
-export interface Paging {
-  /** The lowest key. */
-  from?: Data;
-  /** The size of one page, from 1 to 1,000. The default is 100. */
-  limit?: number;
 }
 
 export interface EventOptions {
@@ -373,16 +305,18 @@ export interface LedgerEvent {
   signer: string | null;
   /** The operation in the application's JSON, for example `{put: {key, value}}`. */
   operation: any;
-  result: { code: number; code_name?: string; value: string; encoding: string };
+  result: { code: number; code_name: string; value: string; encoding: string };
   /** What it did to an agreement. If it executed one, `operation` is the agreed `{transact}`. */
   agreement?: {
     id: string;
     step: "proposed" | "accepted" | "executed" | "rejected";
+    title: string | null;
     /** For `executed`, the proposer followed by those who accepted. */
-    signers?: string[];
+    signers: string[];
+    waitingFor: string[];
   };
-  /** The confidential changes that did not open. `operation` has them as they are stored. */
-  unreadable?: Unreadable[];
+  /** Why confidential changes did not open. `operation` has those as they are stored. */
+  unreadable: Error[];
 }
 
 // --- The feed of changes ---
@@ -486,7 +420,7 @@ export interface DryRun {
   /** The message of the rule that would reject the transaction. */
   rule: string | null;
   /** The key at which the transaction would be rejected, if one key is at fault. */
-  key?: Uint8Array;
+  key: Uint8Array | null;
   height: number;
 }
 
@@ -498,14 +432,14 @@ export interface BusinessRules {
     prefix: Data,
     rules: RuleList,
     options?: WriteOptions & { replaces?: number },
-  ): Promise<ProvedTransaction>;
+  ): Promise<Written>;
   /** `provenance` is null if the key has no such version. The default is the newest. */
   provenance(
     key: Data,
     options?: { version?: number },
   ): Promise<Proved & { provenance: Provenance | null }>;
-  /** Asks whether a transaction would succeed now. `signer` is a name or a public key. */
-  dryRun(transaction: Transaction, options?: { signer?: string }): Promise<DryRun>;
+  /** Asks whether a transaction would succeed now. */
+  dryRun(transaction: Transaction): Promise<DryRun>;
 }
 
 // --- Agreements ---
@@ -527,8 +461,8 @@ export interface Agreement {
   /** The proposer's title, which need not be true and can contain control characters. */
   title?: string;
   /**
-   * The update that executes instead of `transaction`, which is then only a placeholder. `get`
-   * reads it, but `list` does not. If it is there, `operation` is the stored update.
+   * The update that executes instead of `transaction`, which is then only a placeholder. If it is
+   * there, `operation` is the stored update.
    */
   update?: { transaction: Agreement["transaction"]; sets: FieldSet[] };
 }
@@ -541,9 +475,15 @@ export interface FieldSet {
   expected: string;
 }
 
-/** An agreement whose `transaction` has plain keys and values, except those in `unreadable`. */
-export interface OpenedAgreement extends Agreement {
-  unreadable: Unreadable[];
+/** An agreement whose terms have been decrypted. */
+export interface OpenedAgreement extends Omit<Agreement, "operation"> {
+  /** Why the terms did not decrypt. They are then as the ledger stores them. */
+  error?: Error;
+}
+
+export interface Accepted extends Written {
+  isExecuted: boolean;
+  waitingFor: string[];
 }
 
 export interface Agreements {
@@ -552,25 +492,16 @@ export interface Agreements {
     parties: string[],
     transaction: Transaction,
     options?: WriteOptions & { seconds?: number; title?: string },
-  ): Promise<ProvedTransaction & { agreement: string }>;
-  /** Accepts the agreement with this id. Throws if one of its envelopes does not open. */
-  accept(
-    agreement: string,
-    options?: WriteOptions,
-  ): Promise<ProvedTransaction & { isExecuted: boolean; waitingFor: string[] }>;
+  ): Promise<Receipt & { agreement: string }>;
+  /** Accepts the agreement with this id. It is safe to repeat, and throws if the terms do not decrypt. */
+  accept(agreement: string): Promise<Accepted>;
   /** Like `accept`, but also accepts an agreement that has an `update`. */
-  acceptUpdate(
-    agreement: string,
-    options?: WriteOptions,
-  ): Promise<ProvedTransaction & { isExecuted: boolean; waitingFor: string[] }>;
+  acceptUpdate(agreement: string): Promise<Accepted>;
   /** Closes an open agreement, as one of its parties or as its proposer. */
-  reject(agreement: string, options?: WriteOptions): Promise<ProvedTransaction>;
-  get(agreement: string): Promise<Proved & { agreement: OpenedAgreement | null }>;
+  reject(agreement: string, options?: WriteOptions): Promise<Written>;
+  get(agreement: string): Promise<{ agreement: OpenedAgreement | null }>;
   /** Yields the open agreements in which a member or one of its clients takes part. */
-  list(
-    member: string,
-    options?: Paging,
-  ): AsyncGenerator<Omit<ProvedPage, "agreements"> & { agreements: OpenedAgreement[] }>;
+  list(member: string): AsyncGenerator<{ agreements: OpenedAgreement[] }>;
 }
 
 // --- Confidential spaces ---
@@ -605,15 +536,6 @@ export interface AnnouncedKey extends Stamp {
   generation: number;
 }
 
-/** A change or a condition that this client cannot open. */
-export interface Unreadable {
-  /** The stored key. */
-  key: Uint8Array;
-  /** The name of the envelope's signer, or its public key. */
-  signer: string;
-  error: ConfidentialError;
-}
-
 export interface ReaderChange {
   add?: string[];
   /** Removing a reader starts a new epoch. */
@@ -636,16 +558,14 @@ export interface ProvedDisclosure extends Proved {
 }
 
 export interface Confidential {
-  /** Announces this key's reading key unless it has one, and returns its generation. */
-  announce(): Promise<number>;
-  /** Announces a new reading key for future grants, and returns its generation. */
-  replaceReadingKey(): Promise<number>;
+  /** Announces this key's reading key, unless it has one. */
+  announce(): Promise<void>;
   /** Returns the confidential space that contains `key`. */
   space(key: Data): Promise<Proved & { space: ConfidentialSpace }>;
   /** Adds and removes readers (owner only). Repeating the call completes an interrupted one. */
-  changeReaders(prefix: Data, change: ReaderChange): Promise<ProvedTransaction>;
+  changeReaders(prefix: Data, change: ReaderChange): Promise<Written>;
   /** Accepts the space as it is now, after an error with the code `changed`. */
-  trust(prefix: Data): Promise<ConfidentialSpace>;
+  trust(prefix: Data): Promise<void>;
   /** Reveals one version, by default the newest. The result's `proof` is the file's content. */
   disclose(
     key: Data,
@@ -680,8 +600,10 @@ export interface PlainEntry {
   readonly client: string | null;
   /** The names of all who signed the write. A key without a name is not listed. */
   readonly signers: string[];
-  /** The companies that can read each group of private fields, which the value lacks. */
-  readonly privateGroups: Record<string, string[]>;
+  /** The private fields that the value lacks, because this client cannot read them. */
+  readonly hiddenFields: { name: string; reason: string }[];
+  /** Set if a dishonest writer has broken a private rule of the record. */
+  readonly breach: Breach | null;
   /** Returns null if the key is absent. Other content without a value is thrown as the `code`. */
   value(): Uint8Array | null;
   /** Like `value`, and throws the code `not_text` unless the value is UTF-8. */
@@ -691,6 +613,14 @@ export interface PlainEntry {
    * `exact`, every number is a `JsonNumber`, which keeps its digits, including trailing zeros.
    */
   json(options?: { exact?: boolean }): any;
+}
+
+export interface Breach {
+  version: number | null;
+  message: string;
+  /** Whether this client could not check the rule. */
+  isUnchecked: boolean;
+  signers: string[];
 }
 
 /** A number of any size and precision, which `writeJson` and `set` write exactly as `text`. */
@@ -715,10 +645,24 @@ export class Reload {
 export interface Written {
   /** It is null if an earlier attempt with the same id succeeded, and its result is pruned. */
   height: number | null;
-  /** The transaction with its proof. It is null in the same case. */
-  proved: ProvedTransaction | null;
+  /** The keys that were written, with the parts that the rulebook has filled in. */
+  keys: Uint8Array[];
   /** Whether `forget` could not check that a closed key exists, because no member serves it. */
   isKeyUnchecked: boolean;
+  /** After `forget`, the companies that must repeat it, because some versions are only theirs. */
+  unerasedBy: string[];
+  /** The result that the application has returned. */
+  result: Uint8Array;
+  /** Fetches and verifies the transaction's proof. Returns null if `height` is null. */
+  prove(): Promise<ProvedTransaction | null>;
+}
+
+/** A write with its proof. Both fields are null if no member has sent the proof. */
+export interface Receipt extends Written {
+  /** The sequence of the write's event. */
+  sequence: number | null;
+  /** The content of a proof file. */
+  proof: string | null;
 }
 
 /** Entries from one state of the ledger, which are fetched while you iterate. */
@@ -772,6 +716,11 @@ export interface Entries {
   /** Makes all changes, in any kinds of space, or throws `unmet` if a condition is false. */
   transact(transaction: Transaction, options?: WriteOptions): Promise<Written>;
   read(key: Data): Promise<PlainEntry>;
+  /**
+   * Returns a record's totals by name, with numbers as `json` returns them. A total is null if this
+   * client cannot read all of its records, one is in breach, or members are still counting them.
+   */
+  totals(key: Data, options?: { exact?: boolean }): Promise<Record<string, any>>;
   /** Yields the entries under `prefix` that are not absent. Only hidden names are not sorted. */
   list(prefix: Data): Listing;
   /** Yields the retained versions of `key`, newest first. A deletion is `absent`. */
@@ -798,7 +747,23 @@ export interface Entries {
 
 // --- The client ---
 
-/** Writes to a ledger, reads from it and follows its events, and verifies every response. */
+/** An entry in the form of the calls `record`, `list` and `history` of a `Client`. */
+export interface StoredVersion extends Pick<PlainEntry, "key" | "version" | "height" | "client"> {
+  state: "present" | "deleted" | Exclude<Content, "value" | "absent">;
+  /** It is null unless the state is `present`. */
+  value: Uint8Array | null;
+  time: string | null;
+  /** The names of all who signed the write, separated by commas. */
+  signer: string | null;
+}
+
+export interface Page {
+  entries: StoredVersion[];
+  /** The state that all pages show, and the sequence of the first event after it. */
+  certified: { height: number; sequence: number };
+}
+
+/** Writes, reads and follows a ledger, and verifies every response. It needs the native part. */
 export class Client {
   #private;
   private constructor();
@@ -813,64 +778,29 @@ export class Client {
   entries(): Entries;
   /** Returns the text that `member` needs for `consortium client add NAME TEXT`. */
   consent(member: string, name: string): Promise<string>;
-  put(key: Data, value: Data, options?: WriteOptions): Promise<ProvedTransaction>;
-  /**
-   * Sets many keys with few signatures. Each put succeeds or fails by itself, in any order. If any
-   * fails, it throws the code `incomplete`. The proof of each shows the others of its group.
-   */
-  putMany(entries: Iterable<readonly [Data, Data]>): Promise<ProvedTransaction[]>;
-  /** Throws the code `absent` if the key has no value. */
-  delete(key: Data, options?: WriteOptions): Promise<ProvedTransaction>;
-  /** Sets `key` if its value is `old`, or if it is absent and `old` is null. */
-  compareAndSet(
-    key: Data,
-    old: Data | null,
-    value: Data,
-    options?: WriteOptions,
-  ): Promise<ProvedTransaction>;
-  /** Applies all changes if every condition is met, and otherwise throws the code `unmet`. */
-  transact(transaction: Transaction, options?: WriteOptions): Promise<ProvedTransaction>;
-  createSpace(prefix: Data, rules: NewSpace, options?: WriteOptions): Promise<ProvedTransaction>;
-  changeSpace(
-    prefix: Data,
-    change: SpaceChange,
-    options?: WriteOptions,
-  ): Promise<ProvedTransaction>;
-  /** Stores a salted digest in the ledger. `holders` members then have the value. */
-  putForgettable(
-    key: Data,
-    value: Data,
-    options?: WriteOptions & { salt?: Uint8Array },
-  ): Promise<ProvedTransaction & { holders: number }>;
-  /** Erases all past and current values of a key in a forgettable space (owner only). */
-  forget(key: Data, options?: WriteOptions): Promise<ProvedTransaction>;
+  /** The same as `entries().write`. */
+  put(key: Data, value: Data, options?: WriteOptions): Promise<Written>;
+  /** Makes concurrent puts. If any of them fails, it throws the code `incomplete`. */
+  putMany(entries: Iterable<readonly [Data, Data]>): Promise<Written[]>;
+  /** Like `entries().transact`, and also fetches the proof. */
+  transact(transaction: Transaction, options?: WriteOptions): Promise<Receipt>;
   /** Signs and sends an operation in the binary encoding of the ledger's application. */
-  submit(operation: Uint8Array, options?: WriteOptions): Promise<ProvedTransaction>;
-  /** Returns a signed transaction for `send`. */
-  sign(operation: Uint8Array, options?: WriteOptions): Promise<Uint8Array>;
-  /** Sends a transaction from `sign` and verifies its result. Sending it again is safe. */
-  send(signed: Uint8Array): Promise<ProvedTransaction>;
+  submit(operation: Uint8Array, options?: WriteOptions): Promise<Written>;
+  createSpace(prefix: Data, space: NewSpace, options?: WriteOptions): Promise<Written>;
 
-  /** Returns the result of a transaction, for example of an event. */
-  transaction(name: { client: string; clientSequence: bigint }): Promise<ProvedTransaction>;
-  get(key: Data): Promise<ProvedValue | ReportedAbsence>;
-  /** Returns the version of `key` at a moment, by default the present. */
-  record(key: Data, options?: { at?: When }): Promise<ProvedRecord>;
-  /** Returns the forgettable value of an entry. Throws the code `forgotten` if it is erased. */
-  reveal(entry: { key: Uint8Array; value: Uint8Array | null; state?: string }): Promise<Uint8Array>;
-  /** Yields the entries under `prefix` in key order. All pages show the same state. */
-  list(prefix: Data, options?: RangePaging & { at?: When }): AsyncGenerator<ProvedPage>;
-  /** Yields the retained versions of `key`, newest first. */
-  history(key: Data, options?: { from?: number; limit?: number }): AsyncGenerator<ProvedPage>;
-  /** Yields the keys under `prefix` that changed between two moments. */
-  diff(
-    prefix: Data,
-    options: RangePaging & { since: When; until?: When },
-  ): AsyncGenerator<ProvedPage>;
-  /** Yields the closed prefixes that overlap `prefix`. */
-  closings(prefix?: Data, options?: Paging): AsyncGenerator<ProvedPage>;
-  /** Yields the spaces that overlap `prefix`. */
-  spaces(prefix?: Data, options?: Paging): AsyncGenerator<ProvedPage>;
+  /** Returns a value as the ledger stores it. A confidential one is decrypted, and has no proof. */
+  get(key: Data): Promise<{
+    key: Uint8Array;
+    value: Uint8Array | null;
+    height: number | null;
+    proof: string | null;
+  }>;
+  /** Returns the version of `key` at a moment, or null if the key had never been written. */
+  record(key: Data, options?: { at?: When }): Promise<{ entry: StoredVersion | null }>;
+  /** Like `entries().list`, in pages. */
+  list(prefix: Data, options?: { at?: When }): AsyncGenerator<Page>;
+  /** Like `entries().history`, in pages. */
+  history(key: Data): AsyncGenerator<Page>;
   /** Yields what has really changed, for programs that keep a copy of the data. */
   changes(options?: FeedOptions): Feed;
   /** Yields executed transactions in order, also rejected ones, through restarts of members. */
@@ -971,14 +901,18 @@ export class LedgerError extends Error {
   code: string;
   /** What to do next. */
   help: string;
-  /** The proof, if a transaction executed and changed nothing. */
-  proved: ProvedTransaction | undefined;
+  /** The block in which a transaction executed and changed nothing. */
+  height: number | null;
+  /** Fetches and verifies the proof of that. */
+  prove: (() => Promise<ProvedTransaction>) | undefined;
+  /** The field of a record that is at fault, if it is known. */
+  field: string | undefined;
   /** The message of the business rule that rejected the transaction, if `code` is `rule`. */
   rule: string | undefined;
   /** The key at which a transaction or an agreement failed, if it could be found out. */
   key?: Uint8Array;
   /** The result or the error of each put, if `code` is `incomplete`. */
-  results?: (ProvedTransaction | Error)[];
+  results?: (Written | Error)[];
   /** The HTTP status, if a member rejected the request. */
   status: number | undefined;
   /** How long that member asked the client to wait. */
@@ -987,7 +921,7 @@ export class LedgerError extends Error {
 
 /** No quorum has confirmed that a read has the newest state. Its `code` is `not_current`. */
 export class NotCurrent extends LedgerError {
-  constructor(details: string, height: number | null);
+  constructor(message: string, height: number | null);
   /** The height of the newest proved state, if any. A read `at` that height needs no quorum. */
   height: number | null;
   status: 503;
@@ -996,9 +930,7 @@ export class NotCurrent extends LedgerError {
 /** Too few members are left, because the others rejected the credentials or failed TLS. */
 export class AccessError extends LedgerError {
   /** `code` is `unauthenticated`, `forbidden`, `proof_withheld`, `proxy_too_large` or `tls`. */
-  constructor(code: string, causes: Record<string, string>, help: string);
-  /** What went wrong, by the member's URL. */
-  causes: Record<string, string>;
+  constructor(code: string, message: string, help: string);
 }
 
 /** A confidential value cannot be sealed or opened. The manual lists the codes. */

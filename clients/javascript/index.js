@@ -1,9 +1,9 @@
-// A client of a consortium ledger: writes with a key of its own, and believes what is proved.
+// @ts-check
+// The client of a consortium ledger, and the verifier of its proofs, which needs no native part.
 
 export { AccessError } from "./access.js";
 export { hex, text, unhex } from "./bytes.js";
 export { Client } from "./client.js";
-export { Credentials } from "./credentials.js";
 export { ConfidentialError } from "./disclosure.js";
 export { Reload } from "./entry.js";
 export { LedgerError, NotCurrent, printable, ProofError } from "./errors.js";

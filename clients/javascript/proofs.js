@@ -129,14 +129,6 @@ export class Verifier {
   }
 
   /**
-   * Like `value`, for our own callers, which confirm an absence with a query.
-   * @param {Proof} proof @param {import("./bytes.js").Data} key
-   */
-  __unconfirmedValue(proof, key) {
-    return valueOf(this.#shown(proof), key);
-  }
-
-  /**
    * @param {Proof} proof @returns {ProvedTransaction | ProvedValue | ProvedPage | ProvedDisclosure}
    */
   #shown(proof) {
@@ -302,24 +294,6 @@ function withSteps(text, { length, lines }) {
   return `${text.slice(0, end)},\n  "views": [\n${lines}\n  ]${text.slice(end)}`;
 }
 
-/** Returns the lines that a file has for these fields. @param {object} fields */
-const linesOf = (fields) => JSON.stringify(fields, null, 2).slice("{\n".length, -"\n}".length);
-
-/**
- * Returns a function that, given a group, returns the writer of its transactions' proof files. The
- * files share their long parts, which the engine copies only when a file is used.
- * @param {{header: object, certificate: object, views: KnownSteps}} block
- * @returns {(group: object) => (receipt: string, path: string[], outcome: object) => string}
- */
-export function transactionFiles({ views, ...block }) {
-  const head = withSteps(withWideTime(linesOf(headOf({ proof: TRANSACTION, ...block }))), views);
-  return (group) => {
-    const signed = linesOf({ group });
-    return (receipt, path, outcome) =>
-      `{\n${head},\n${linesOf({ receipt, path })},\n${signed},\n${linesOf({ outcome })}\n}\n`;
-  };
-}
-
 /** @type {(from: any, names: string) => any} */
 const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [it, from[it]]));
 
@@ -337,22 +311,6 @@ function pagesForm(proof) {
   need(Array.isArray(proof.pages), "the file has no list of pages");
   const state = formOf({ ...proof.state, finality: undefined, chance: undefined });
   return { proof: PAGES, state, pages: proof.pages };
-}
-
-/**
- * Returns the text of a disclosure file.
- * @param {string} state The proof of a version's provenance.
- * @param {import("./disclosure.js").Disclosure} content
- * @param {Uint8Array | null} [envelope] It is needed if that proof has only its stand-in.
- */
-export function disclosureFile(state, { opening, nameSecret, name, value }, envelope) {
-  const secrets = { opening: hex(opening), name_secret: nameSecret && hex(nameSecret) };
-  const content = {
-    name: hex(name),
-    value: hex(value),
-    ...(envelope && { envelope: hex(envelope) }),
-  };
-  return canonical({ proof: DISCLOSURE, state: parseExactly(state), ...secrets, ...content }).file;
 }
 
 /** @param {any} file @param {ReturnType<Verifier["check"]>} page What its `state` proves. */

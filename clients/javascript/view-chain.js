@@ -36,24 +36,6 @@ export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
 }
 
 /**
- * Wraps `verify` for the responses of several members to one read. If a proof has the same header
- * and content as the last valid one, that result is returned again, because another certificate for
- * that header would prove nothing new.
- * @template T @param {(proof: any) => T} verify @returns {(proof: any) => T}
- */
-export function verifyingOnce(verify) {
-  /** @type {{header: string, key: string, map: string, shown: T} | undefined} */
-  let last;
-  return (proof) => {
-    const [header, { key, map }] = [JSON.stringify(proof.header), proof];
-    if (last?.header !== header || last.key !== key || last.map !== map) {
-      last = { header, key, map, shown: verify(proof) };
-    }
-    return last.shown;
-  };
-}
-
-/**
  * Returns the verified steps up to `view`, which the member claims to have reached. The steps that
  * were verified stay known after a failure, so that a long download resumes.
  * @param {Ask} ask @param {Verifier} verifier @param {number} view

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { createHash, X509Certificate } from "node:crypto";
 import { after, before, test } from "node:test";
 
-import { tlsFetch } from "../../clients/javascript/node-tls.js";
+import { tlsFetch } from "../../clients/javascript/node.js";
 import { Ledger } from "../../clients/javascript/test/support.js";
 import { Browser } from "./driver.mjs";
 

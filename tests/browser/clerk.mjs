@@ -523,9 +523,9 @@ test("a dropped document is checked against an entry, or found among the entries
 
 test("forgettable values are read, and erased, encrypted and closed ones are named", async () => {
   await alice.createSpace("people/", { writers: ["alice"], forgettable: true });
-  await alice.putForgettable("people/1", '{"city":"Bergen"}');
-  await alice.putForgettable("people/2", '{"city":"Bergamo"}');
-  await alice.forget("people/2");
+  await alice.put("people/1", '{"city":"Bergen"}');
+  await alice.put("people/2", '{"city":"Bergamo"}');
+  await alice.entries().forget("people/2");
   await run("space", "create", "_private/alice/deals/", "--readers", "alice", "--writers", "alice");
   await run("submit", "put", "_private/alice/deals/1", '{"city":"Bergen"}');
   await run("space", "create", "books/", "--writers", "everybody");

@@ -103,8 +103,8 @@ test("below a path without its slash the overview follows, and keeps the focus",
   await billing.createSpace("invoices/", { writers: ["alice", "bob"] });
   await billing.put("invoices/2026-0417", "issued: 1,250.00 EUR, due in 30 days");
   await shop.put("invoices/2026-0417", "accepted: goods arrived complete");
-  refused = (await carol.put("invoices/2026-0417", "void").catch((error) => error)).proved;
-  paid = await billing.put("invoices/2026-0417", "paid: 1,250.00 EUR");
+  refused = await carol.put("invoices/2026-0417", "void").catch((error) => error.prove());
+  paid = await (await billing.put("invoices/2026-0417", "paid: 1,250.00 EUR")).prove();
   await shown(paid);
   await browser.sees(/denied/);
   await browser.picture("overview");
@@ -247,11 +247,11 @@ test("a forgettable value is shown until it is forgotten", async () => {
   await billing.createSpace("people/", { writers: ["alice"], forgettable: true });
   // With a forgettable space, the ledger is no scratch pad any more.
   for (const prefix of ["x/", "tick"]) await billing.createSpace(prefix, { writers: ["alice"] });
-  await shown(await billing.putForgettable("people/1", "Ann Example"));
+  await shown(await billing.put("people/1", "Ann Example"));
   await until("the bytes", async () => /Ann Example/.test(await visit("key/people/1", CHECKED)));
   front.meddle = changing((body) => body.replace("Ann", "Eve"));
   await visit("key/people/1", /does not match its digest/);
-  await shown(await billing.forget("people/1"));
+  await shown(await billing.entries().forget("people/1"));
   assert.doesNotMatch(await visit("key/people/1", /forgotten/), /Example/);
 });
 
@@ -262,7 +262,7 @@ test("users' text stays text, and keys are any bytes", async () => {
     { key: `x/${TURNED}`, value: `${TURNED}\nשלום ${"long".repeat(200)}` },
     { key: odd, value: odd },
   ].map(({ key, value }) => ({ key: bytes(key), value }));
-  const written = await billing.transact({ do: changes });
+  const written = await (await billing.transact({ do: changes })).prove();
   await shown(written);
   for (const place of ["keys/x/", placeOf(written), "", `search/${encodeURIComponent(MARKUP)}`]) {
     const text = await visit(place, /<img src=x/);
@@ -325,7 +325,7 @@ test("proofs are checked after the committee has changed", async () => {
   await ledger.run("key", "rotate", "--dir", ledger.members[1].dir);
   await shown(
     await until("view 1", async () => {
-      const written = await billing.put("tick", "tock");
+      const written = await (await billing.put("tick", "tock")).prove();
       return written.certified.view > 0 && written;
     }),
   );

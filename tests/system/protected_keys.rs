@@ -108,7 +108,7 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
     assert_eq!(public.len(), 64);
     let python = "PYTHONPATH=$ROOT/clients/python $ROOT/target/servers/python/bin/python -B -c \
                   'from consortium import Key; Key.named(\"erp\"); print(Key.named().public)'";
-    let node = "node -e \"import('$ROOT/clients/javascript/node-tls.js').then(async (it) => \
+    let node = "node -e \"import('$ROOT/clients/javascript/node.js').then(async (it) => \
                 console.log((await it.loadKey('$CONSORTIUM_HOME/default.key')).public))\"";
     for client in [python, node] {
         assert_eq!(done(&place, client), public);

@@ -5,9 +5,9 @@ import { createInterface } from "node:readline";
 
 import { Client, ConfidentialError, Key, LedgerError, ProofError, text, unhex } from "../index.js";
 import { printable, Reload, Verifier } from "../index.js";
-import { connect, pinFiles } from "../node-tls.js";
+import { connect, pinFiles } from "../node.js";
 
-const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError];
+const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError, TypeError];
 const genesis = readFileSync(process.argv[2]);
 let client;
 
@@ -20,7 +20,7 @@ function transaction(call) {
 
 function kindOf(error) {
   if (!EXPECTED_ERRORS.some((kind) => error instanceof kind)) throw error;
-  return error instanceof ProofError ? "unproved" : error.proved ? "rejected" : "failed";
+  return error instanceof ProofError ? "unproved" : error.prove ? "rejected" : "failed";
 }
 
 function shownEntry(entry) {
@@ -86,7 +86,8 @@ const CALLS = {
   },
   announce: async () => void (await client.confidential.announce()),
   async cas(call) {
-    await client.compareAndSet(call.key, call.old ?? null, call.value, options(call));
+    const condition = { key: call.key, value: call.old ?? null };
+    await client.entries().transact({ ...transaction(call), if: [condition] }, options(call));
   },
   async changes({ from, count, prefix }) {
     const [changes, signal] = [[], AbortSignal.timeout(60000)];
@@ -115,7 +116,7 @@ const CALLS = {
   async create_space({ prefix, writers, mode, forgettable, rules, readers, hide_keys: hideKeys }) {
     await client.createSpace(prefix, { writers, mode, forgettable, rules, readers, hideKeys });
   },
-  delete: async (call) => void (await client.delete(call.key, options(call))),
+  delete: async (call) => void (await client.entries().delete(call.key, options(call))),
   async dry_run(call) {
     const { code, message, key } = await client.rules.dryRun(transaction(call));
     return { code, message, key: text(key) };
@@ -131,27 +132,26 @@ const CALLS = {
     }
     return events;
   },
-  forget: async ({ key }) => void (await client.forget(key)),
+  forget: async ({ key }) => void (await client.entries().forget(key)),
   get: async ({ key }) => text((await client.get(key)).value),
-  get_forgettable: async ({ key }) => text(await client.reveal((await client.record(key)).entry)),
+  get_forgettable: async ({ key }) => (await client.entries().read(key)).text(),
   async history({ key }) {
     const { value: page } = await client.history(key).next();
     return page.entries.map(({ value }) => text(value));
   },
-  async list({ key, skip_closed: skipClosed }) {
+  async list({ key, skip_closed: skipsClosed }) {
     const [keys, closed] = [[], []];
-    for await (const page of client.list(key, { limit: 2, skipClosed })) {
-      keys.push(...page.entries.map((it) => text(it.key)));
-      closed.push(...(page.closed ?? []).map((it) => text(it.prefix)));
+    for await (const entry of client.entries().list(key)) {
+      if (entry.content === "closed" && !skipsClosed) entry.value();
+      (entry.content === "closed" ? closed : keys).push(text(entry.key));
     }
     return { keys, closed };
   },
   async list_at({ key, at }) {
     const { value: page } = await client.list(key, { at }).next();
-    return page.entries.map(({ state }) => state);
+    return page.entries.map(({ state, version }) => (version === null ? "not_kept" : state));
   },
   printable: ({ value }) => printable(value),
-  private_groups: async ({ key }) => (await client.entries().read(key)).privateGroups,
   async propose(call) {
     const settings = { ...options(call), title: call.title };
     const result = await client.agreements.propose(call.parties, transaction(call), settings);
@@ -163,9 +163,8 @@ const CALLS = {
     return results.map(({ reason }) => (reason ? kindOf(reason) : null));
   },
   async put_forgettable(call) {
-    await client.putForgettable(call.key, call.value, options(call));
+    await client.put(call.key, call.value, options(call));
   },
-  set_owner: async ({ prefix, owner }) => void (await client.changeSpace(prefix, { owner })),
   set_rules: async ({ prefix, rules }) => void (await client.rules.set(prefix, rules)),
   submit: async (call) => void (await client.submit(unhex(call.operation), options(call))),
   transact: async (call) => void (await client.transact(transaction(call), options(call))),

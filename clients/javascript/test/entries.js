@@ -1,7 +1,7 @@
 // The calls for entries, in the cases that the shared table of behaviours cannot express.
 
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { inspect } from "node:util";
@@ -15,8 +15,6 @@ import { all, Front, Ledger, PATIENCE_MS } from "./support.js";
 const [PLAIN, PEOPLE] = ["notes/", "people/"];
 const [DEALS, FILES] = ["_private/alice/deals/", "_private/alice/files/"];
 const SPACES = [PLAIN, PEOPLE, DEALS, FILES];
-const DIGEST = `forgettable:${"a".repeat(64)}`;
-const REFUSAL = { status: 400, body: JSON.stringify({ code: "invalid", status: 400 }) };
 let ledger, front, key, client, entries, direct;
 
 before(async () => {
@@ -47,16 +45,6 @@ const describe = (entry) =>
     : `${text(entry.key)} ${entry.content === "value" ? entry.text() : entry.content}`;
 
 const described = async (items) => (await all(items)).map(describe);
-
-test("a value for the prefix of shared tables is not sent", async () => {
-  const key = "_tables/alice/t/1";
-  for (const write of [
-    () => client.put(key, "1"),
-    () => client.compareAndSet(key, null, "1"),
-  ]) {
-    await assert.rejects(write, { code: "undeclared", message: /reserved for shared tables/ });
-  }
-});
 
 async function take(follower, count) {
   const found = [];
@@ -140,7 +128,7 @@ test("concurrent writes share requests, and still sign no forgettable value", as
 
     const posts = front.seen.slice(start).filter(({ method }) => method === "POST");
     assert.ok(posts.length < names.length / 2, `${posts.length} requests`);
-    const { proved } = await writes[0];
+    const proved = await (await writes[0]).prove();
     assert.equal(proved.proof.includes(hex(bytes(names[1]))), grouping === "any");
   }
   assert.equal((await entries.read(`${PEOPLE}among`)).text(), "secret among");
@@ -150,54 +138,6 @@ test("concurrent writes share requests, and still sign no forgettable value", as
   await assert.rejects(entries.write(`${PLAIN}large`, large), { code: "too_large" });
   await entries.write(`${PEOPLE}large`, large);
   assert.equal((await entries.read(`${PEOPLE}large`)).text(), large);
-});
-
-test("a retry finishes an interrupted upload", async () => {
-  await client.createSpace("once/", { writers: ["alice"], mode: "once", forgettable: true });
-  front.meddle = (path, forward) => (path.startsWith("/v1/forgettable") ? REFUSAL : forward());
-  const write = () => entries.write(`${PEOPLE}late`, "Ann", { id: "late" });
-  await assert.rejects(write(), { code: "not_held" });
-  await assert.rejects(entries.write("once/1", "Ben"), { code: "not_held" });
-  front.meddle = null;
-  assert.match((await entries.read(`${PEOPLE}late`)).problem, /not been delivered/);
-
-  await write();
-  await assert.rejects(entries.write("once/1", "Ben"), { code: "fixed" });
-  assert.equal((await entries.read(`${PEOPLE}late`)).text(), "Ann");
-  assert.equal((await entries.read("once/1")).text(), "Ben");
-});
-
-test("one member cannot call a value forgotten", async (t) => {
-  const fronts = await Promise.all([0, 1, 2, 3].map(() => Front.before(ledger.apis[0])));
-  t.after(() => fronts.forEach((each) => each.stop()));
-  const answerDownloads = (each, status, code) => {
-    const refusal = { status, body: JSON.stringify({ code, status }) };
-    each.meddle = (path, forward) => (path.includes("&digest=") ? refusal : forward());
-  };
-  const members = fronts.map(({ url }) => url);
-  const names = [`${PEOPLE}claimed`, `${FILES}claimed`];
-  for (const name of names) await entries.write(name, "Ann", { id: name });
-
-  answerDownloads(fronts[0], 410, "forgotten");
-  for (const each of fronts.slice(1)) answerDownloads(each, 404, "not_found");
-  const misled = (await ledger.client({ key, members })).entries();
-  const contents = () => Promise.all(names.map(async (name) => (await misled.read(name)).content));
-  assert.deepEqual(await contents(), ["unreadable", "unreadable"]);
-  await assert.rejects(misled.write(names[1], "Ann", { id: names[1] }), { code: "undelivered" });
-
-  // The client need not wait for a slow member, so two of any three must confirm the erasure.
-  for (const each of fronts.slice(1, 3)) answerDownloads(each, 410, "forgotten");
-  assert.deepEqual(await contents(), ["forgotten", "forgotten"]);
-});
-
-test("only a confidential space stores a value that looks like a digest", async () => {
-  await assert.rejects(entries.write(`${PEOPLE}alike`, DIGEST), RangeError);
-  for (const space of [DEALS, FILES]) {
-    const { proved } = await entries.write(`${space}alike`, DIGEST);
-    const followed = await take(follow(space, proved.sequence, space === FILES), 1);
-    assert.deepEqual(followed, [`${space}alike ${DIGEST}`]);
-    assert.equal((await entries.read(`${space}alike`)).text(), DIGEST);
-  }
 });
 
 test("a follower withholds forgettable values, and reports their erasure", async () => {
@@ -212,15 +152,7 @@ test("a follower withholds forgettable values, and reports their erasure", async
   const withheld = await entries.withholding().read(`${FILES}f`);
   assert.throws(() => withheld.value(), { code: "withheld" });
 
-  // A change that could not be opened is not passed.
-  const refusing = async (url, init) =>
-    url.includes("/v1/forgettable") ? new Response(REFUSAL.body, REFUSAL) : fetch(url, init);
-  const unlucky = (await ledger.client({ fetch: refusing })).entries();
-  const failed = unlucky.follow(PEOPLE, position, { reveal: true });
-  await assert.rejects(failed.next(), { code: "invalid" });
-  assert.deepEqual(await take(follow(PEOPLE, failed.position, true), 1), [`${PEOPLE}f Ada`]);
-
-  const { proved } = await entries.forget(`${PEOPLE}f`);
+  const proved = await (await entries.forget(`${PEOPLE}f`)).prove();
   await entries.forget(`${FILES}f`);
   await entries.forget((await entries.read(`${FILES}other`)).storedKey);
   const erasures = await take(follow("", proved.sequence), 2);
@@ -231,6 +163,7 @@ test("a follower withholds forgettable values, and reports their erasure", async
 });
 
 test("a key that is not a reader gets no ciphertext", async () => {
+  for (const space of [DEALS, FILES]) await entries.write(`${space}alike`, "secret");
   for (const options of [{}, { key: undefined }]) {
     const outsider = (await ledger.client(options)).entries();
     for (const space of [DEALS, FILES]) {
@@ -240,23 +173,6 @@ test("a key that is not a reader gets no ciphertext", async () => {
       assert.ok(contents.includes("unreadable") && !contents.includes("value"));
     }
   }
-});
-
-test("a name in no listed space is not sent, and a removed space stays readable", async () => {
-  const gone = "_private/alice/gone/";
-  await client.createSpace(gone, { writers: ["alice"], readers: [], hideKeys: true });
-  await entries.write(`${gone}merger/1`, "kept");
-  await ledger.run("space", "remove", gone, "--vote", "--dir", "ledger");
-
-  const fresh = await ledger.client({ key, members: front.url });
-  const mistyped = "_private/alice/flies/merger/1";
-  assert.equal((await fresh.entries().read(mistyped)).content, "absent");
-  assert.deepEqual(await all(fresh.entries().list(mistyped)), []);
-  await assert.rejects(fresh.entries().prove(mistyped), { code: "no_space" });
-  await assert.rejects(fresh.entries().write(mistyped, "1"), { code: "no_space" });
-  await assert.rejects(fresh.get(mistyped), { code: "no_space" });
-  assert.equal(text((await fresh.get(`${gone}merger/1`)).value), "kept");
-  assert.ok(!wasSent("merger"));
 });
 
 test("a listing continues after closed prefixes, also adjacent ones", async () => {
@@ -272,14 +188,6 @@ test("a listing continues after closed prefixes, also adjacent ones", async () =
   assert.deepEqual(await described(entries.history(keys[1])), [`${keys[1]} closed`]);
   await assert.rejects(entries.prove(keys[1]), { code: "closed" });
   assert.equal((await entries.forget(keys[2])).isKeyUnchecked, true);
-
-  const file = join(ledger.members[0].dir, "member.toml");
-  writeFileSync(file, `closed_books = "${ledger.folder}/books"\n${readFileSync(file)}`);
-  await ledger.kill(0);
-  await ledger.restart(0);
-  assert.equal((await entries.read(keys[1])).text(), "paid");
-  await assert.rejects(entries.forget(`${keys[1]}x`), { code: "never_written" });
-  assert.equal((await entries.forget(keys[1])).isKeyUnchecked, false);
 });
 
 test("JSON is refused if it would drop or change a value", () => {
@@ -303,7 +211,7 @@ test("a JSON number is kept or refused, and never rounded", () => {
   const wide = ["9007199254740993", "9007199254740993.0", "1e17", "1e400", "1e-400"];
   for (const number of [...ordinary, ...long, ...wide]) {
     const json = `{"p":${number},"__proto__":[{"q":${number}},"1.0",7]}`;
-    const entry = new Entry(bytes("a"), { content: "value", value: bytes(json) });
+    const entry = new Entry({ key: bytes("a"), content: "value", value: bytes(json) });
     assert.equal(toJson(entry.json({ exact: true })), json);
     if (ordinary.includes(number)) assert.equal(entry.json().p, Number(number));
     else assert.throws(() => entry.json(), { code: "not_json" }, number);
@@ -330,8 +238,8 @@ test("exact JSON numbers can be set and expected", async () => {
 test("unknown options and numbers that would be rounded are refused", async () => {
   await assert.rejects(entries.write("a", "1", { ID: "a" }), TypeError);
   await assert.rejects(entries.writeJson("a", 1, "id"), TypeError);
-  for (const id of /** @type {any[]} */ ([7, 0, null])) {
-    await assert.rejects(entries.write("a", "1", { id }), /TypeError: id must be a string/);
+  for (const id of [7, 0, null]) {
+    await assert.rejects(entries.write("a", "1", { id }), /TypeError: an id must be a string/);
   }
   await assert.rejects(entries.read("a", { at: 1 }), TypeError);
   assert.throws(() => entries.list("a", { at: 1 }), TypeError);

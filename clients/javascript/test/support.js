@@ -3,8 +3,9 @@
 // In: the program, as `PROGRAM`. Holds: what is started here ends with `stop`, or by itself.
 
 import { execFile, spawn } from "node:child_process";
+import { createPrivateKey, createPublicKey, sign } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -13,6 +14,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { Client, Key, Verifier } from "../index.js";
+import { pinFiles } from "../node.js";
 
 const PROGRAM = process.env.PROGRAM ?? "consortium";
 /** Generous: other tests run beside these. */
@@ -63,6 +65,17 @@ export async function end(child) {
   await once(child, "exit");
 }
 
+/** Returns the public key of a seed in hex, and a function that signs with it. */
+export function signerOf(seed) {
+  const der = Buffer.from(`302e020100300506032b657004220420${seed}`, "hex");
+  const key = createPrivateKey({ key: der, format: "der", type: "pkcs8" });
+  const { x } = createPublicKey(key).export({ format: "jwk" });
+  return {
+    public: Buffer.from(x, "base64url").toString("hex"),
+    sign: (message) => new Uint8Array(sign(null, message, key)),
+  };
+}
+
 /** A ledger of `dev`. */
 export class Ledger {
   folder = mkdtempSync(join(tmpdir(), "consortium-js-"));
@@ -97,6 +110,24 @@ export class Ledger {
     return (await exec(PROGRAM, words, this.#options)).stdout;
   }
 
+  /** Runs a JavaScript program until it ends by itself, and returns its output. */
+  async node(program, ...words) {
+    const located = program
+      .replaceAll('"consortium-client/node"', `"${import.meta.resolve("../node.js")}"`)
+      .replaceAll('"consortium-client"', `"${import.meta.resolve("../index.js")}"`);
+    writeFileSync(join(this.folder, "program.mjs"), located);
+    const options = { ...this.#options, timeout: 2 * PATIENCE_MS };
+    return (await exec("node", ["program.mjs", ...words], options)).stdout;
+  }
+
+  /** Has every member approve a rulebook. */
+  async adopt(rulebook) {
+    writeFileSync(join(this.folder, "rulebook.toml"), rulebook);
+    for (const { name } of this.members) {
+      await this.run("rulebook", "propose", "rulebook.toml", "--dir", "ledger", "--as", name);
+    }
+  }
+
   /**
    * Has the first member sign a JSON operation, which works even in formats that clients refuse.
    * With a `token`, it signs as that token's client.
@@ -112,7 +143,8 @@ export class Ledger {
   /** A client with a new key, unless `options` have one. */
   async client(options) {
     const usual = { members: this.apis, genesis: this.genesis, timeoutMs: PATIENCE_MS };
-    return Client.connect({ ...usual, key: await Key.generate(), ...options });
+    const pins = pinFiles(join(this.folder, "home"));
+    return Client.connect({ ...usual, pins, key: await Key.generate(), ...options });
   }
 
   /** A client that the member at `place` lists as `name`. */
@@ -213,14 +245,18 @@ export class Front {
   }
 }
 
+/** Returns the blocks of one language in a file, whose path is relative to the repository. */
+export function blocksOf(page, language) {
+  const markdown = readFileSync(new URL(`../../../${page}`, import.meta.url), "utf8");
+  const blocks = markdown.matchAll(new RegExp(`^\`\`\`${language}\\b.*?\n(.*?)^\`\`\``, "gms"));
+  return Array.from(blocks, ([, block]) => block);
+}
+
 /** A `meddle` that changes the text of answers. */
 export const changing = (change) => async (path, forward) => {
   const told = await forward();
   return { ...told, body: path.startsWith("/v1/") ? change(told.body, path) : told.body };
 };
-
-/** Returns `path` without the parameters that differ from one read to the next. */
-export const unchallenged = (path) => path.replace(/&(current|nonce|relay)=[^&]*/g, "");
 
 /** Numbers below a bound, the same for one seed. */
 export function chance(seed) {

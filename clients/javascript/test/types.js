@@ -67,5 +67,5 @@ test("the main entry point imports nothing from Node.js", () => {
       pending.add(fileName);
     }
   }
-  assert.ok(pending.has("./credentials.js"));
+  assert.ok(pending.has("./addon.js"));
 });

@@ -5,7 +5,6 @@ import {
   AccessError,
   Client,
   ConfidentialError,
-  Credentials,
   hex,
   Key,
   LedgerError,
@@ -25,42 +24,34 @@ const client = await Client.connect({
   genesis,
   key,
   credentials: [
-    ...loadCredentials(),
     { url: "https://bob.example", token: "secret", fetch: tlsFetch({ ca: readFileSync("ca") }) },
-    new Credentials({ url: "https://carol.example", headers: new Headers() }),
+    { url: "https://carol.example", headers: new Headers() },
   ],
   headers: { "x-trace": "1" },
-  fetch,
   timeoutMs: 5000,
   pins: pinFiles(),
 });
 
+await Client.connect({ genesis, credentials: loadCredentials() });
+
 await client.consent("alice", "erp");
 await client.createSpace("orders/", { writers: ["alice"], mode: "once" }, { id: "space" });
-await client.changeSpace("orders/", { addWriters: ["bob"], keepVersions: 3 });
-const done: ProvedTransaction = await client.put("a", unhex("00ff"), { id: "a" });
-await client.compareAndSet("a", null, "1");
-await client.delete("a");
-await client.send(await client.sign(done.operation));
-await client.submit(done.operation);
-const holders: number = (await client.putForgettable("people/1", "Ann")).holders;
-await client.forget("people/1");
+const done: ProvedTransaction | null = await (
+  await client.put("a", unhex("00ff"), { id: "a" })
+).prove();
+if (done) await client.submit(done.operation);
+await client.putMany([["a", "1"]]);
+const receipt = await client.transact({ if: [{ key: "b", version: 2n }], do: [] });
 
 const read = await client.get("a");
-if (read.proof !== null) console.log(read.certified.time, holders, hex(read.key));
+console.log(read.proof, hex(read.key));
 const { entry } = await client.record("a", { at: new Date() });
-if (entry && entry.state !== "not_kept") {
-  await client.transact({ if: [entry, { key: "b", version: 2n }], do: [entry] });
-  console.log(entry.time.length, text(await client.reveal(entry)));
-}
-for (const pages of [client.list("", { limit: 5 }), client.history("a"), client.spaces()]) {
-  for await (const { entries, spaces } of pages) {
-    for (const { version, time, value } of entries) console.log(version, time, text(value));
-    for (const { owner, forgettable } of spaces) console.log(printable(owner), forgettable);
+console.log(entry?.time, entry?.state === "present");
+for (const pages of [client.list("", { at: 5 }), client.history("a")]) {
+  for await (const { entries, certified } of pages) {
+    for (const { signer, value } of entries) console.log(printable(signer), text(value));
+    console.log(certified.sequence);
   }
-}
-for await (const page of client.diff("", { since: 3, until: "2026-01-01" })) {
-  console.log(page.differences[0]?.after?.version);
 }
 try {
   const feed = client.changes({ prefix: "a", from: 0, signal: AbortSignal.timeout(1) });
@@ -69,15 +60,15 @@ try {
   }
   for await (const event of client.events({ prefix: "a", signal: AbortSignal.timeout(1) })) {
     const { result }: LedgerEvent = event;
-    console.log(result.code, (await client.transaction(event)).codeName);
+    console.log(result.code);
   }
 } catch (error) {
-  if (error instanceof AccessError) console.log(error.causes["https://bob.example"]);
-  else if (error instanceof LedgerError) console.log(error.code, error.help, error.proved?.height);
+  if (error instanceof AccessError) console.log(error.status);
+  else if (error instanceof LedgerError) console.log(error.code, error.help, await error.prove?.());
   else if (error instanceof ProofError) console.log(error.message);
 }
 
-const proved = new Verifier(genesis, client.verifier.genesis.chain).check(done.proof);
+const proved = new Verifier(genesis, client.verifier.genesis.chain).check(receipt.proof ?? "");
 if (proved.kind === "value") console.log(text(proved.value));
 
 await client.createSpace("invoices/", { writers: ["alice"], rules: { stays: "new != null" } });
@@ -85,29 +76,29 @@ const { ruleSet } = await client.rules.get("invoices/", { at: 3 });
 await client.rules.set("invoices/", ruleSet?.rules ?? [], { replaces: ruleSet?.number });
 console.log((await client.rules.provenance("invoices/1")).provenance?.signers);
 const change = { do: [{ key: "invoices/1", value: null }] };
-console.log((await client.rules.dryRun(change, { signer: "bob" })).rule);
+console.log((await client.rules.dryRun(change)).rule);
 
 const { agreement } = await client.agreements.propose(["bob"], change, { seconds: 60 });
-console.log((await client.agreements.get(agreement)).agreement?.unreadable[0].signer);
+console.log((await client.agreements.get(agreement)).agreement?.error?.message);
 for await (const { agreements } of client.agreements.list("bob")) console.log(agreements[0].state);
 if (!(await client.agreements.accept(agreement)).isExecuted)
   await client.agreements.reject(agreement);
 
 const deals = "_private/alice/deals/";
-const generation: number = await client.confidential.announce();
+await client.confidential.announce();
 await client.createSpace(deals, { writers: ["alice"], readers: ["bob"], hideKeys: true });
 await client.confidential.changeReaders(deals, { add: ["carol"], fromNow: true });
-console.log(generation, (await client.confidential.space(deals)).space.epoch);
-const { entry: deal } = await client.record(`${deals}17`);
-if (deal?.error instanceof ConfidentialError) console.log(deal.error.code, deal.signer);
+console.log((await client.confidential.space(deals)).space.epoch);
+await client.get(`${deals}17`).catch((error) => error instanceof ConfidentialError && error.code);
 const { proof } = await client.confidential.disclose(`${deals}17`, { version: 1 });
 console.log(text(client.verifier.disclosure(proof).value));
 
 const entries = client.entries();
 const written = await entries.write("a", "1", { id: "write" });
-await entries.writeJson("b", { height: written.height, proof: written.proved?.proof ?? null });
+await entries.writeJson("b", { height: written.height, key: text(written.keys[0]) });
 const counter = await entries.at(3).read("a");
 await entries.transact({ if: [{ key: counter.key, version: counter.version ?? 0 }], do: [] });
+console.log((await entries.totals("a", { exact: true })).owed, counter.hiddenFields[0]?.name);
 await entries.delete("a");
 console.log((await entries.forget("people/1")).isKeyUnchecked, counter.json() + 1);
 const listing = entries.withholding().list("people/");
@@ -123,7 +114,7 @@ console.log(file.length, revealsSecret);
 await Client.connect({ members: "https://alice.example" });
 // @ts-expect-error The id is an option, not an argument.
 await client.put("a", "1", "id");
-// @ts-expect-error A diff needs its start.
-client.diff("", {});
+// @ts-expect-error Only `tlsFetch` makes this option.
+await Client.connect({ genesis, fetch });
 // @ts-expect-error An absent key may have no proof.
-console.log(read.certified.height);
+console.log(read.proof.length);

@@ -6,17 +6,17 @@ import { readFileSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { test } from "node:test";
 
-import { bytes, hex, join, parseExactly, Reader, text, uint, unhex } from "../bytes.js";
+import { bytes, hex, join, parseExactly, part, Reader, text, uint, unhex } from "../bytes.js";
 import { isSigned, isSignedByZip215 } from "../ed25519.js";
+import { describeOperation } from "../format3.js";
 import { headerDigest, statement } from "../genesis.js";
 import { hash, sha256, sha512 } from "../hashes.js";
 import { Key, ProofError, Verifier } from "../index.js";
-import * as operations from "../operations.js";
+import { readOperation } from "../operations.js";
 import { momentOf, readQuery, writeQuery } from "../queries.js";
 import { signedHash } from "../trees.js";
 import { certifiers, readHeader } from "../views.js";
-import { mentions } from "../rule-mentions.js";
-import { chance, changed } from "./support.js";
+import { chance, changed, signerOf } from "./support.js";
 
 const golden = (name) =>
   readFileSync(new URL(`../../../tests/golden/${name}`, import.meta.url), "utf8");
@@ -91,9 +91,11 @@ test("signatures hold where ZIP-215 says so", () => {
 test("what the platform signs holds, and with any part changed it does not", async () => {
   const draw = chance(1);
   for (let round = 0; round < 12; round++) {
-    const key = await Key.fromText(await (await Key.generate()).toText());
+    const generated = await Key.fromText(await (await Key.generate()).toText());
+    const key = signerOf((await generated.toText()).trim().slice(-64));
+    assert.equal(generated.public, key.public);
     const message = randomBytes(1 + draw(300));
-    const parts = [unhex(key.public), await key.sign(message), message];
+    const parts = [unhex(key.public), key.sign(message), message];
     assert.ok(isSigned(...parts) && isSignedByZip215(...parts));
     parts[round % 3][draw(parts[round % 3].length)] ^= 1 << draw(8);
     assert.ok(!isSigned(...parts));
@@ -101,11 +103,11 @@ test("what the platform signs holds, and with any part changed it does not", asy
   await assert.rejects(Key.fromText("secret 00"), TypeError);
 });
 
-test("the platform verifies a valid signature", async (t) => {
-  const key = await Key.generate();
+test("the platform verifies a valid signature", (t) => {
+  const key = signerOf("01".repeat(32));
   const [message, verify] = [randomBytes(8), t.mock.method(crypto, "verify")];
   syncBuiltinESMExports();
-  assert.ok(isSigned(unhex(key.public), await key.sign(message), message));
+  assert.ok(isSigned(unhex(key.public), key.sign(message), message));
   assert.deepEqual(
     verify.mock.calls.map(({ result }) => result),
     [true],
@@ -160,23 +162,21 @@ test("frozen steps lead to their view, and no changed one does", () => {
   }
 });
 
-test("a view that is known to have ended certifies nothing above its end", async () => {
+test("a view that is known to have ended certifies nothing above its end", () => {
   const verifier = new Verifier(golden("proof-genesis.json"));
   /** The frozen proof in a block of `height`, signed with the founders' frozen keys. */
-  const certifiedAt = async (height) => {
+  const certifiedAt = (height) => {
     const proof = JSON.parse(golden("transaction.proof.json"));
     proof.header.height = height;
     const digest = headerDigest(proof.header);
     const fields = [uint(64, 0), uint(64, 0), uint(64, height), unhex(digest)];
-    const signing = ["20", "21", "22"].map(async (byte) => {
-      const key = await Key.fromText(`consortium client key 1\nsecret ${byte.repeat(32)}`);
-      return hex(await key.sign(statement("persist", proof.header.chain, fields)));
-    });
-    Object.assign(proof.certificate, { signers: "07", signatures: await Promise.all(signing) });
+    const vote = statement("persist", proof.header.chain, fields);
+    const signatures = ["20", "21", "22"].map((byte) => hex(signerOf(byte.repeat(32)).sign(vote)));
+    Object.assign(proof.certificate, { signers: "07", signatures });
     Object.assign(proof.certificate.ballot, { height, digest });
     return proof;
   };
-  const [last, above] = [await certifiedAt(10), await certifiedAt(11)];
+  const [last, above] = [certifiedAt(10), certifiedAt(11)];
   assert.equal(verifier.check(above).certified.height, 11);
   const { views } = JSON.parse(golden("view-2.proof.json"));
   assert.equal(verifier.walk(views.slice(0, 1)).opened.height, 10);
@@ -245,10 +245,11 @@ test("operations and queries read back, and damaged ones are read or refused", (
       ],
       do: [{ key, value }],
     };
-    const written = operations.transact(steps);
-    assert.deepEqual(operations.readOperation(written), { name: "transact", ...steps });
-    assert.equal(operations.readOperation(written.subarray(0, draw(written.length))), null);
-    assert.equal(operations.readOperation(join([operations.put(key, value), [0]])), null);
+    const tests = [uint(16, 2), part(key), [0], part(key), [1], part(value)];
+    const written = join([[0x10], ...tests, uint(16, 1), part(key), [1], part(value)]);
+    assert.deepEqual(readOperation(written), { name: "transact", ...steps });
+    assert.equal(readOperation(written.subarray(0, draw(written.length))), null);
+    assert.equal(readOperation(join([written, [0]])), null);
     const query = {
       name: "diff",
       prefix: key,
@@ -270,10 +271,6 @@ test("operations and queries read back, and damaged ones are read or refused", (
 
 test("what does not fit is refused, not repaired", () => {
   assert.throws(() => bytes("\ud800"), TypeError);
-  assert.throws(() => operations.put("", "x"), /1 to 1024/);
-  assert.throws(() => operations.put("k", undefined), TypeError);
-  assert.throws(() => operations.transact({ do: [{ key: "k" }] }), TypeError);
-  assert.throws(() => operations.createSpace("a/", { writers: ["alice"], once: true }), /once/);
   for (const number of [-1, 1.5, 2 ** 53, 2n ** 64n, "1"])
     assert.throws(() => uint(64, number), RangeError);
   for (const when of ["yesterday", "17", "2026-02-30", "1969-12-31"])
@@ -282,11 +279,15 @@ test("what does not fit is refused, not repaired", () => {
   assert.equal(text(bytes("\uFEFFa")), "\uFEFFa");
 });
 
-test("a rule's signer is found whatever follows it", () => {
-  const words = ['"""', "//", "signed(", "get(", "].all(x,", "\\Uffffffff"];
-  const [pieces, draw] = [[..."\"'\\()[],+.r0x\n", ...words], chance(6)];
-  for (let round = 0; round < 3000; round++) {
-    const rest = Array.from({ length: draw(30) }, () => pieces[draw(pieces.length)]).join("");
-    assert.ok(mentions(`signed('bank') ${rest}`).signers.includes("bank"), rest);
+test("operations and queries of format 3 decode as the vectors say", () => {
+  const { operations, queries } = JSON.parse(golden("records-format-3.json"));
+  for (const { json, bytes: digits } of operations) {
+    const decoded = describeOperation(unhex(digits)) ?? readOperation(unhex(digits));
+    assert.equal(decoded.name, Object.keys(json)[0]);
+    assert.equal(describeOperation(unhex(`${digits}00`)), null);
+  }
+  for (const { json, bytes: digits } of queries) {
+    const query = readQuery(unhex(digits));
+    assert.deepEqual([query.name, hex(writeQuery(query))], [json.route, digits]);
   }
 });

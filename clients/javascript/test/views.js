@@ -1,25 +1,26 @@
-// A client fetches each past committee once, and still gives out complete proofs.
+// The console fetches each past committee once, and still gives out complete proofs.
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { ProofError, text, Verifier } from "../index.js";
+import { request } from "../members.js";
 import { viewChainOf } from "../proofs.js";
-import { stepsTo } from "../view-chain.js";
+import { fetchProof, stepsTo } from "../view-chain.js";
 import { changing, Front, Ledger, until } from "./support.js";
 
 const VIEWS = 3;
+const TURN = "v1/kv?certified=true&key=turn";
 
 let ledger, front, steps;
 
 before(async () => {
   ledger = await Ledger.start("--rotation-blocks", "8");
   front = await Front.before(ledger.apis[0]);
-  const client = await ledger.client({ members: front.url });
+  const client = await ledger.client();
   await until(`view ${VIEWS}`, async () => {
-    steps = JSON.parse((await client.put("turn", "x")).proof).views ?? [];
+    await client.put("turn", "x");
+    steps = (await request(new URL(front.url), TURN, {})).json.proof.views ?? [];
     return steps.length >= VIEWS;
   });
 });
@@ -29,40 +30,34 @@ after(async () => {
   await ledger?.stop();
 });
 
-/** Returns a new client of the first member, whose responses pass through `meddle`. */
-function behind(meddle, options) {
-  Object.assign(front, { meddle, seen: [] });
-  return ledger.client({ members: front.url, ...options });
+/** Reads a key from the first member, whose responses pass through `meddle`. */
+async function read(verifier, meddle) {
+  front.meddle = meddle;
+  const ask = (path) => request(new URL(front.url), path, {});
+  return verifier.value(await fetchProof(ask, verifier, TURN, Infinity), "turn");
 }
 
-const requested = (part) => front.seen.map(({ url }) => url).filter((url) => url.includes(part));
-
 test("each step is fetched once, and every proof is complete", async () => {
-  let copies = 0;
-  const client = await behind(async (path, forward) => {
-    const told = await forward(path.replace("views?", "views?limit=1&"));
-    if (told.body.includes(steps[0].slice(0, 400))) copies++;
-    return told;
-  });
-  const shown = [await client.get("turn"), await client.get("absent"), await client.record("turn")];
-  shown.push(await client.put("k", "v", { id: "k" }));
-  shown.push(...(await client.putMany(Object.entries({ a: "1", b: "2" }))));
-  const pages = requested("/v1/views");
+  const verifier = new Verifier(ledger.genesis);
+  const oneByOne = (path, forward) => forward(path.replace("views?", "views?limit=1&"));
+  front.seen = [];
+  const shown = [await read(verifier, oneByOne), await read(verifier, oneByOne)];
+
+  const pages = front.seen.map(({ url }) => url).filter((url) => url.includes("/v1/views"));
   assert.deepEqual(
     pages.slice(0, VIEWS),
     [1, 2, 3].map((view) => `/v1/views?from=${view}`),
   );
-  assert.deepEqual([pages.length, copies], [new Set(pages).size, 1]);
-  for (const { proof, certified } of shown) {
+  assert.equal(pages.length, new Set(pages).size);
+  for (const { value, proof, certified } of shown) {
+    assert.equal(text(value), "x");
     assert.deepEqual(new Verifier(ledger.genesis).check(proof).certified, certified);
     const short = { ...JSON.parse(proof), views: undefined };
-    assert.throws(() => client.verifier.check(short), /another view/);
+    assert.throws(() => verifier.check(short), /another view/);
   }
-  writeFileSync(join(ledger.folder, "one.proof"), shown.at(-1).proof);
-  await ledger.run("verify", "--genesis", "ledger/genesis.json", "--proof", "one.proof");
 });
 
-test("a false page fails only its member", async () => {
+test("a false page is rejected, and only its valid steps are kept", async () => {
   for (const [lie, kept] of [
     [() => [], 0],
     [() => null, 0],
@@ -74,29 +69,16 @@ test("a false page fails only its member", async () => {
     const meddle = changing((body, path) =>
       path.startsWith("/v1/views") ? JSON.stringify({ views: lie(JSON.parse(body).views) }) : body,
     );
-    const alone = await behind(meddle);
-    await assert.rejects(alone.get("turn"), ProofError);
-    assert.equal(viewChainOf(alone.verifier).newest, kept);
-    const safe = await behind(meddle, { members: [front.url, ...ledger.apis.slice(1)] });
-    assert.equal(text((await safe.get("turn")).value), "x");
+    const verifier = new Verifier(ledger.genesis);
+    await assert.rejects(read(verifier, meddle), ProofError);
+    assert.equal(viewChainOf(verifier).newest, kept);
   }
 });
 
-test("a view that is not a number fails only its member", async () => {
-  const meddle = changing((body) => {
-    const header = { chain: new Verifier(ledger.genesis).genesis.chain, view: { toString: 1 } };
-    return JSON.parse(body).proof ? JSON.stringify({ proof: { header, views: [] } }) : body;
-  });
-  await assert.rejects((await behind(meddle)).get("turn"), /names no view/);
-  const safe = await behind(meddle, { members: [front.url, ...ledger.apis.slice(1)] });
-  assert.equal((await safe.put("despite", "1")).code, 0);
-  assert.equal(text((await safe.get("despite")).value), "1");
-});
-
-test("a refused page is not a refused read", async () => {
-  const meddle = (path, forward) => forward(path.replace("/v1/views", "/v1/nothing"));
-  const client = await behind(meddle, { timeoutMs: 1000 });
-  await assert.rejects(client.get("turn"), { code: "timed_out" });
+test("a view that is not a number is rejected", async () => {
+  const header = { chain: ledger.chain, view: { toString: 1 } };
+  const meddle = changing(() => JSON.stringify({ proof: { header, views: [] } }));
+  await assert.rejects(read(new Verifier(ledger.genesis), meddle), /names no view/);
 });
 
 test("one deadline covers all pages, and the next attempt resumes", async (t) => {

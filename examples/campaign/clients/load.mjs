@@ -10,7 +10,7 @@ const { Client, Key } = await import(settings.library);
 const [genesis, key] = [readFileSync(settings.genesis), await Key.generate()];
 const timeoutMs = 1000 * settings.timeout_seconds;
 const options = { members: settings.members, genesis, key, timeoutMs };
-const grouping = settings.load === "grouped" ? { grouping: "directory" } : {};
+const grouping = settings.load === "grouped" ? { grouping: "any" } : {};
 const client = await Client.connect({ ...options, ...grouping });
 const put = () => client.put(`load/${randomUUID().slice(-16)}`, settings.value);
 
@@ -37,5 +37,5 @@ if (settings.load === "events") while (isRunning()) await follow();
 else await Promise.all(Array.from({ length: settings.in_flight }, write));
 const { user, system } = process.cpuUsage(used);
 console.log(JSON.stringify([count, (performance.now() - start) / 1000, (user + system) / 1e6]));
-// An open connection would keep Node.js running.
+// In an earlier release, an open connection would keep Node.js running.
 process.exit();

@@ -9,7 +9,6 @@ import { ProofError } from "./errors.js";
 import { request } from "./members.js";
 import { Verifier } from "./proofs.js";
 import { pathOf } from "./queries.js";
-import { Round } from "./read-round.js";
 import { authorizedMember } from "./token.js";
 import { fetchProof } from "./view-chain.js";
 
@@ -112,9 +111,8 @@ export class Member {
     const prove = async (asking) => verify(await fetchProof(asking, this.verifier, path, Infinity));
     const askMember = (path) => ask(path, this.signal);
     const { proved, attestations } = await tally.fetch(askMember, true, prove);
-    const read = new Round([BASE], { height: 0, seats: proved.certified.seats }, tally);
-    read.add(BASE, proved, attestations);
-    if (!read.accepted) throw read.notCurrent;
+    tally.add(attestations);
+    tally.requireCurrent(proved);
     return proved;
   }
 

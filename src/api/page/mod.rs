@@ -29,7 +29,7 @@ const CONSOLE_FILES: &[(&str, &str)] = files! {
         "ed25519.js" "errors.js" "forgettable.js" "format3.js" "genesis.js"
         "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js"
         "view-chain.js" "views.js" "finality.js" "invisible.js" "closed.js" "attachment.js"
-        "attestations.js" "read-round.js" "nearest.js" "pages-file.js" "rows.js" "updates.js";
+        "attestations.js" "pages-file.js" "rows.js" "updates.js";
 };
 
 /// A script or a style sheet.

@@ -6,7 +6,7 @@
 //   the fragment, which no server receives, and the page removes it from the address at once.
 // - It is sent only to the member that served the page, and only over HTTPS or on loopback.
 
-import { isPrivate, memberUrls } from "./credentials.js";
+import { isPrivate, withToken } from "./credentials.js";
 import { asking, button, el, heading, note } from "./dom.js";
 import { words } from "./shown.js";
 
@@ -48,8 +48,7 @@ export function takeLinkedToken() {
 
 /** Sends `token` from now on. Throws if it cannot be a token. @param {string | null} token */
 function use(token) {
-  const url = BASE.href;
-  [member] = token === null ? [BASE] : memberUrls(url, { credentials: [{ url, token }] });
+  member = token === null ? BASE : withToken(BASE, token);
   try {
     if (token === null) sessionStorage.removeItem(STORED);
     else if (IS_STORED) sessionStorage.setItem(STORED, token);
@@ -69,7 +68,7 @@ function use(token) {
  * @param {AccessError} error @returns {Content[]}
  */
 export function denied(error) {
-  const cause = [words(Object.values(error.causes)[0]), "."];
+  const cause = [words(error.message), "."];
   if (error.code !== "unauthenticated") {
     const rest = " Overview and Verify work with any scope.";
     return [
