@@ -184,7 +184,7 @@ impl From<ConfidentialError> for Error {
                 ("envelope_unreadable", Some(key))
             }
             E::Forgotten { key, .. } => ("forgotten", Some(key)),
-            E::Undelivered { key, .. } => ("undelivered", Some(key)),
+            E::Unavailable { key, .. } => ("unavailable", Some(key)),
             E::Absent { key, .. } => ("absent", Some(key)),
             E::NotReader { .. } | E::NotDeclared { .. } | E::NotAdmitted { .. } => {
                 ("not_reader", None)
@@ -233,7 +233,9 @@ impl From<entries::Error> for Error {
             E::Erased { key, field, .. } => ("erased", key, Some(field)),
             E::Record { key, field, .. } => ("record", key, field),
             E::WrongValue { key, field, .. } => ("wrong_value", key, Some(field)),
-            E::Archive(_) | E::NoBook | E::NeedsGenesis | _ => return Self::other(&message),
+            E::WouldBeRejected { .. } | E::Archive(_) | E::NoBook | E::NeedsGenesis | _ => {
+                return Self::other(&message);
+            }
         };
         Self::new("refused", code, &message).with(fields! { "key": key, "field": field })
     }

@@ -112,13 +112,8 @@ async fn perform(
         Action::Transact(transaction) => {
             Box::pin(transact(connection, &entries, transaction, id)).await
         }
-        Action::Operation(operation) => {
-            Box::pin(operate(connection, &entries, operation, id)).await
-        }
-        Action::Propose(proposal) => {
-            let operation = encode(&Operation::Propose(*proposal))?;
-            Box::pin(operate(connection, &entries, operation, id)).await
-        }
+        Action::Operation(operation) => finish(entries.submit_operation(operation), id).await,
+        Action::Propose(proposal) => finish(entries.propose(*proposal), id).await,
         Action::Submit(operation) => Box::pin(submit(connection, operation, id)).await,
         Action::Accept {
             agreement,
@@ -131,7 +126,7 @@ async fn perform(
                 replaces: page.answer.rules.map_or(0, |current| current.number),
                 rule_set,
             })?;
-            Box::pin(operate(connection, &entries, operation, None)).await
+            finish(entries.submit_operation(operation), None).await
         }
         Action::CreateConfidential(space, readers, names) => {
             let created = Box::pin(entries.keyring()?.create_space(*space, &readers, names));
@@ -174,20 +169,6 @@ async fn transact(
     }
     let details = key.map(|key| fields! { "key": key });
     Err(Error::from(error).with(details.unwrap_or_default()))
-}
-
-/// Executes an operation with plain keys and values, which are protected as their spaces require.
-async fn operate(
-    connection: &Connection,
-    entries: &Entries,
-    operation: Bytes,
-    id: Option<&str>,
-) -> Result<Done, Error> {
-    let keystore = id.map(|_| keystore(connection.home.as_deref()));
-    let keystore = keystore.transpose()?;
-    let checked = entries.check(operation).await?;
-    let named = keystore.as_ref().zip(id);
-    Done::of(entries.submit(&checked, named, Wait::Durable).await?)
 }
 
 /// Signs `operation` as it is, unless that would publish a secret.
