@@ -106,7 +106,9 @@ class Terms(Ledger):
         with self.failing("needs_vote"):
             alice.set_rules("invoices/", {})
         stricter = first.rules | {"they stay": "new != null"}
-        changed, again = (alice.set_rules("invoices/", stricter, replaces=1, id="stricter") for _ in range(2))
+        changed, again = (
+            alice.set_rules("invoices/", stricter, replaces=1, id="stricter") for _ in range(2)
+        )
         self.assertEqual(changed.event, again.event)
         self.bob.put("invoices/1", '{"status": "paid"}')
 

@@ -5,7 +5,7 @@
 //!
 //! Each saved id has an empty file named `EXPIRY-DIGEST` in one of many small directories
 //! (*buckets*), which its digest selects. A new id lists only its own bucket, and processes need no
-//! lock. The Python client maintains the same index. An id that is not in it stays.
+//! lock. An id that is not in it stays.
 
 use std::fs::{self, File};
 use std::io;

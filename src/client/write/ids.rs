@@ -11,7 +11,6 @@
 //! - The signed bytes are saved, so processes that share a keystore sign only once.
 //! - The expiry depends only on the height, and rises in large steps. Most retries therefore have
 //!   the same bytes anyway, and an earlier attempt that a member kept does not outlive a later one.
-//!   The Python and JavaScript clients must compute the same expiry.
 //! - If the attempt that executed expires before ours, ours must reach f + 1 members (see
 //!   `result_quorum`). One of them is correct and has it ordered, which extends the expiry.
 //!

@@ -1,5 +1,5 @@
 //! The small files in which a keyring remembers things about one ledger. Without a keystore, they
-//! last only as long as the keyring. The Python and JavaScript clients use the same files.
+//! last only as long as the keyring.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};

@@ -1,5 +1,5 @@
 //! The rules that an operation must satisfy before it is signed. `docs/use/safeguards.md` explains
-//! them to users, and the Python and JavaScript clients have the same ones.
+//! them to users.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
