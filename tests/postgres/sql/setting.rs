@@ -165,10 +165,16 @@ fn one_statement_proposes_a_hand_over_and_its_terms_show_every_record() {
 
     // One edited row stands for open proposals that take all the room of their company.
     let propose = |title: &str, keys: usize| {
+        // The terms have no room for the versions of so many records.
+        let expected = if keys > 256 {
+            r#"{"holder": "haulier"}"#
+        } else {
+            "{}"
+        };
         format!(
             r#"SELECT ledger.propose('{title}', '{{bob/shop}}', jsonb_set('{{"title": "{title}",
-                "do": [{{"set": {{"fields": {{"holder": "shop"}}}}}}]}}', '{{do,0,set,keys}}',
-                jsonb_agg('packs/' || n))) FROM generate_series(1, {keys}) n"#
+                "do": [{{"set": {{"fields": {{"holder": "shop"}}, "expected": {expected}}}}}]}}',
+                '{{do,0,set,keys}}', jsonb_agg('packs/' || n))) FROM generate_series(1, {keys}) n"#
         )
     };
     let open = "SELECT title, operation, count(*) FROM ledger.agreements a

@@ -180,7 +180,7 @@ impl Entries {
         named: (&Keystore, &str),
         round: Round,
     ) -> Result<Guesses, Error> {
-        // What was built from a record cannot be guessed once that record has changed.
+        // An operation that was built from a record cannot be guessed once that record has changed.
         if let Some(update) = update_in(request)
             && !self.split_secret(update).await?.secret.is_empty()
         {

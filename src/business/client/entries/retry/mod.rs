@@ -43,7 +43,7 @@ use super::{Entries, Error};
 use crate::confidential::split;
 use crate::{Client, ClientError, Keystore};
 
-/// What the path does next with a write.
+/// The next step of the path for a write.
 pub(crate) enum Next {
     /// The write ends with this result and these changed keys.
     Answer(Result<(Submitted, Vec<Bytes>), Error>),

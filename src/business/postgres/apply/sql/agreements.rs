@@ -8,6 +8,7 @@
 //! only the open proposals, so the rows are deleted when one is rejected or expires. Large terms
 //! get no rows while their company's other open proposals take too much.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use consortium_client::entries::Entries;
 use consortium_client::feed::Change;
 use consortium_client::{AgreementEvent, AgreementStep, Page};
 use consortium_crypto::{Digest, PublicKey};
-use consortium_records::{Agreement, LIMIT_MAX, Query, Transaction, Update, Who};
+use consortium_records::{Agreement, Condition, LIMIT_MAX, Query, Transaction, Update, Who};
 use consortium_tables::Unopened;
 use futures_util::future::try_join;
 use tokio_postgres::Client;
@@ -180,7 +181,22 @@ impl Proposed {
         })
     }
 
+    /// Drops the conditions on the versions of the keys that the terms change. Clients add one for
+    /// every such key, and it can only make the agreement fail, so no query has to allow for it.
+    fn drop_own_versions(&mut self) {
+        let Ok(terms) = &mut self.terms else {
+            return;
+        };
+
+        let changes = terms.outline().changes;
+        let changed = BTreeSet::from_iter(changes.into_iter().map(|(key, _)| key));
+        terms.transaction.conditions.retain(|(key, condition)| {
+            !matches!(condition, Condition::Version(_)) || !changed.contains(key)
+        });
+    }
+
     async fn write(mut self, client: &Client) -> Result<bool, Halt> {
+        self.drop_own_versions();
         let id = self.id.to_string();
         let has_room = match &self.terms {
             Ok(shown) => terms::has_room(client, &id, &self.proposer, shown).await?,
@@ -231,7 +247,16 @@ impl Proposed {
 
     /// Returns whether the tables show another proposal under this id. Terms are compared only if
     /// we can read them and the tables claim to show them.
-    pub(super) async fn is_altered(&self, client: &Client) -> Result<bool, Halt> {
+    pub(super) async fn is_altered(mut self, client: &Client) -> Result<bool, Halt> {
+        // The rows that an earlier release has written have all conditions.
+        if !self.differs(client).await? {
+            return Ok(false);
+        }
+        self.drop_own_versions();
+        self.differs(client).await
+    }
+
+    async fn differs(&self, client: &Client) -> Result<bool, Halt> {
         let altered = "SELECT FROM consortium.agreements WHERE id = $1 AND (proposer <> $2
             OR title IS DISTINCT FROM $13 OR NOT (parties @> $3 AND parties <@ $3)
             OR deadline <> timestamptz 'epoch' + interval '1 microsecond' * $5
