@@ -7,7 +7,7 @@
 //! `tests/support` has the history check.
 //!
 //! ```text
-//! cargo build --release --bin consortium
+//! cargo build --release
 //! cargo run --release --example campaign -- failover --kills 100
 //! cargo run --release --example campaign -- kills --minutes 10 --seed 1
 //! cargo run --release --example campaign -- full --cycles 5            # root, tmpfs

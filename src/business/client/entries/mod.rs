@@ -270,7 +270,7 @@ impl Entries {
     ///
     /// # Errors
     ///
-    /// Fails if these entries cannot write, or lack the genesis file or a directory for their files.
+    /// Fails if these entries cannot write, or lack the genesis file or a keystore.
     #[cfg(feature = "confidential")]
     pub fn keyring(&self) -> Result<&crate::confidential::Keyring, Error> {
         self.writer()?.keyring()
