@@ -1,7 +1,7 @@
 //! Tells an event loop which of its calls have ended.
 //!
-//! The loop watches a socket. Only the first call that ends after a `drain` writes to it, so a batch
-//! of writes wakes the loop once.
+//! The loop watches a socket. Only the first call that ends after a `drain` writes to it, so a
+//! batch of writes wakes the loop once.
 
 use std::io::{Read, Write};
 use std::os::fd::{AsRawFd, RawFd};

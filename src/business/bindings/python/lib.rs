@@ -3,10 +3,11 @@
 //! It only converts values and waits. `consortium-bindings` defines the calls, and
 //! `clients/python/consortium/_native.pyi` has the types of this module.
 //!
+//! No thread of the runtime touches the interpreter. Such threads therefore never wait for the
+//! global interpreter lock, and Python can exit while calls are in progress.
+//!
 //! Invariants:
-//! - No thread of the runtime touches the interpreter. Such threads therefore never wait for the
-//!   global interpreter lock, and Python can exit while calls are in progress.
-//! - A forked process never uses or frees an object of its parent's runtime.
+//! - A forked process never uses or frees an object of its parent. Enforced by `ProcessLocal`.
 
 mod call;
 mod inbox;

@@ -1,7 +1,7 @@
 //! Keeps a forked process away from the objects of its parent.
 //!
-//! A child inherits the memory of the runtime, but not its threads. A lock may therefore be held for
-//! ever, and the sockets and their registrations are still those of the parent.
+//! A child inherits the memory of the runtime, but not its threads. A lock may therefore be held
+//! for ever, and the sockets and their registrations are still those of the parent.
 
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
@@ -25,13 +25,17 @@ impl<T> ProcessLocal<T> {
         match &self.value {
             Some(value) if self.process_id == std::process::id() => Ok(value),
             _ => Err(PyRuntimeError::new_err(
-                "a forked process cannot continue a listing or a follower of its parent",
+                "a forked process cannot use a listing, a follower or a result of its parent",
             )),
         }
     }
 }
 
 impl<T> Drop for ProcessLocal<T> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "dropping the value would close connections of the parent"
+    )]
     fn drop(&mut self) {
         if self.process_id != std::process::id() {
             std::mem::forget(self.value.take());

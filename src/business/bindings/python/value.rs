@@ -15,7 +15,7 @@ pyo3::create_exception!(
     _native,
     Failure,
     PyException,
-    "An error of the Rust client. Its argument is a dict with `kind`, `code`, `message` and details."
+    "An error of the Rust client. Its argument is a dict with its kind, code and message."
 );
 
 /// A key, a client or a stream of the Rust client.
