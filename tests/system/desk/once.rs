@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use consortium_client::dated_id;
+use consortium::client::dated_id;
 use consortium_testing::tiered;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
