@@ -1,10 +1,9 @@
 //! Decides what a retry gets, from facts that have been gathered before. It makes no request.
 //!
 //! Invariants:
-//! - A retry keeps its own error only if no attempt with its id can have taken effect.
-//! - A retry is called a conflict only if it is provably another write.
-//!
-//! Both are tested by `a_write_that_may_have_executed_is_never_denied`.
+//! - A retry keeps its own error only if no attempt with its id can have taken effect, and is
+//!   called a conflict only if it is provably another write. Tested by
+//!   `a_write_that_may_have_executed_is_never_denied`.
 
 use consortium_api::{Problem, ProblemCode};
 
@@ -39,7 +38,7 @@ pub enum Likeness {
     Unknown,
 }
 
-/// What a retry gets.
+/// The answer to a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// No attempt has had an effect, so the retry succeeds or fails like a new write.

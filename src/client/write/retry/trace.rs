@@ -23,11 +23,11 @@ pub struct Attempt {
     pub signer: PublicKey,
     /// The operation as it was signed.
     pub operation: Bytes,
-    /// What a retry gets, or `None` if the attempt is saved but unknown to the ledger.
+    /// Its result, or `None` if the attempt is saved but unknown to the ledger.
     pub outcome: Option<Result<Submitted, ClientError>>,
 }
 
-/// What the ledger and the keystore have left of an id.
+/// The evidence about an id in the ledger and the keystore.
 pub enum Trace {
     /// It has not been used.
     Unused,
@@ -93,7 +93,7 @@ impl Shared {
             return Ok(Trace::proved(proved));
         }
 
-        // What is saved for any other chain may be a secret of an unrelated ledger.
+        // An operation that is saved for any other chain may be a secret of an unrelated ledger.
         let saved = self.saved_operation(keystore, self.rules.chain(), id)?;
         let inherited = match self.predecessor().await? {
             Some(chain) => self.saved_operation(keystore, &chain, id)?,

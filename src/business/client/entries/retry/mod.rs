@@ -44,6 +44,7 @@ use crate::confidential::split;
 use crate::{Client, ClientError, Keystore};
 
 /// The next step of the path for a write.
+#[expect(clippy::large_enum_variant, reason = "it is never stored")]
 pub(crate) enum Next {
     /// The write ends with this result and these changed keys.
     Answer(Result<(Submitted, Vec<Bytes>), Error>),

@@ -17,9 +17,13 @@ impl Entries {
             operation: operation.clone(),
             secret_sets_from: None,
         };
-        let Some(update) = update_in(&operation).filter(|_| !self.serves_keyring()) else {
+        let Some(update) = update_in(&operation) else {
             return Ok(unchanged);
         };
+        if self.serves_keyring() {
+            return Ok(unchanged);
+        }
+
         let parts = self.split_secret(update).await?;
         if parts.secret.is_empty() {
             return Ok(unchanged);

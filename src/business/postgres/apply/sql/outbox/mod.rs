@@ -380,12 +380,6 @@ impl Outcome {
         let operation = operation.unwrap_or_default();
         let code = event.result.code;
         let is_agreement = Operation::has_agreement_tag(&operation);
-        // An acceptance repeats what the proposer has encrypted.
-        let is_acceptance = is_agreement
-            && matches!(
-                Operation::from_bytes(&operation),
-                Ok(Operation::Accept(..) | Operation::AcceptUpdate(..))
-            );
         let may_repeat = has_lost_race(&operation, &event.result);
         let result = event.result.encoding.read(&event.result.value);
         let result = result.unwrap_or_default();
