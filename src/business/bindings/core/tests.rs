@@ -28,7 +28,7 @@ fn handle(result: Result<Value, Error>) -> Handle {
 type Results = mpsc::Receiver<Result<Value, Error>>;
 
 fn begin(target: &Handle, method: &str, arguments: Value) -> (Task, Results) {
-    let (sender, results) = mpsc::channel();
+    let (sender, results) = mpsc::sync_channel(1);
     let done = Box::new(move |result| sender.send(result).unwrap());
     (start(Some(target), method, arguments, done), results)
 }
