@@ -130,7 +130,7 @@ impl Holdings {
 
     /// Returns the value of `claim` if this member will have it when the transaction executes, or
     /// [`Found::Forgotten`] if no member may have it.
-    pub(crate) fn vouch(&self, claim: &Claim) -> io::Result<Found<Salted>> {
+    pub(crate) fn hold_for(&self, claim: &Claim) -> io::Result<Found<Salted>> {
         let value = &claim.value;
         // In this order, a value cannot be missed while it moves to its key.
         let uploaded = self.uploads.read(&value.digest)?;

@@ -116,9 +116,9 @@ impl Waiting {
         let mut claim = None;
         if let Some(earlier) = earlier.as_ref().filter(|earlier| !earlier.has_ended) {
             claim.clone_from(&earlier.claim);
-            upload.signer = upload
-                .signer
-                .filter(|_| earlier.upload.signer == upload.signer);
+            if earlier.upload.signer != upload.signer {
+                upload.signer = None;
+            }
             upload.forgotten = upload.forgotten.max(earlier.upload.forgotten);
         }
 

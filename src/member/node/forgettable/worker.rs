@@ -446,7 +446,7 @@ impl Running {
             let signer = Some(claim.signer);
             holdings.upload(&Uploader::Peer(peer), signer, deposit.as_slice())?;
 
-            let is_vouched = matches!(holdings.vouch(claim)?, Found::Held(_) | Found::Forgotten);
+            let is_vouched = matches!(holdings.hold_for(claim)?, Found::Held(_) | Found::Forgotten);
             Ok(is_vouched.then_some(Frame::Confirm(name)))
         });
     }

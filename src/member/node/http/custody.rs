@@ -104,7 +104,7 @@ async fn confirm_one(
 ) -> Result<(), Problem> {
     let own = Arc::clone(holdings);
     let asked = claim.clone();
-    let vouched = handle.read(move |_| own.vouch(&asked).map_err(disk_failure));
+    let vouched = handle.read(move |_| own.hold_for(&asked).map_err(disk_failure));
     let value = match vouched.await? {
         Found::Held(salted) => Some(salted),
         // Its version reads as erased, if the ledger accepts it at all.
