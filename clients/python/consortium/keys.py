@@ -1,8 +1,7 @@
 """Signing keys. Their files are the same as those of the command line."""
 
 import os
-from functools import cached_property
-from typing import Any, Self
+from typing import Self
 
 from .native import call_now
 
@@ -23,7 +22,6 @@ class Key:
     def __init__(self, seed: bytes, home: File | None = None) -> None:
         """Creates a key from 32 secret bytes."""
         self.public: str = call_now(None, "public_key", seed=seed)
-        self._public = bytes.fromhex(self.public)
         self._seed = seed
         self._home = path_of(home)
 
@@ -42,10 +40,3 @@ class Key:
         names = {"chain": chain.hex(), "member": member, "name": name}
         consent: str = call_now(None, "consent", seed=self._seed, **names)
         return consent
-
-    @cached_property
-    def _secret(self) -> Any:
-        """Lets a test sign what the client would refuse to. It needs `cryptography`."""
-        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-        return Ed25519PrivateKey.from_private_bytes(self._seed)

@@ -91,7 +91,7 @@ class Claims(Feature):
         reader = consortium.Key.load(company.member_dir / "identity.key")
         entry = eventually(lambda: company.ask(f"/v1/record?key={key}")["entries"][0])
         page = company.ask(f"/v1/confidential?key={key}&reader={reader.public}&limit=1000")
-        signer = reader._public
+        signer = bytes.fromhex(reader.public)
         epoch = open_grant(page["confidential"]["id"], page["grants"][-1], reader._seed, signer)
         return Claim(key.encode(), value.encode(), entry["value"].encode(), signer, epoch)
 
