@@ -247,7 +247,7 @@ impl Proposed {
 
     /// Returns whether the tables show another proposal under this id. Terms are compared only if
     /// we can read them and the tables claim to show them.
-    pub(super) async fn is_altered(mut self, client: &Client) -> Result<bool, Halt> {
+    pub(super) async fn is_altered(&mut self, client: &Client) -> Result<bool, Halt> {
         // The rows that an earlier release has written have all conditions.
         if !self.differs(client).await? {
             return Ok(false);
