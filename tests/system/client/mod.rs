@@ -18,6 +18,7 @@ use consortium::crypto::SecretKey;
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
+mod batches;
 mod behaviours;
 mod calls;
 mod current;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use consortium_blocks::SignedGroup;
-use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_crypto::{Digest, PublicKey, SecretKey, sha256};
 
 use super::grant::{Grant, Submission};
 use crate::{Problem, Scopes, Settled};
@@ -227,7 +227,7 @@ impl Pass {
     /// Remembers `group`, so that the caller can look up its transactions if it gets no response.
     pub(in crate::server) fn remember_group(&self, chain: &Digest, group: &SignedGroup) {
         if let Some(grant) = &self.grant {
-            grant.remember([Submission::Group(group.check(chain).name())]);
+            grant.remember([submission_of(chain, group)]);
         }
     }
 
@@ -237,8 +237,15 @@ impl Pass {
         chain: &Digest,
         group: &SignedGroup,
     ) -> bool {
-        let submission = Submission::Group(group.check(chain).name());
+        let submission = submission_of(chain, group);
         let grant = self.grant.as_ref();
         grant.is_some_and(|grant| grant.has_submitted(&submission))
     }
+}
+
+/// Identifies `group` with its signature. The signature alone would also stand for the groups that
+/// share it, which the caller may not be allowed to see.
+fn submission_of(chain: &Digest, group: &SignedGroup) -> Submission {
+    let signature = group.check(chain).name();
+    Submission::Group(sha256(&[signature.as_bytes(), group.digest().as_bytes()]))
 }

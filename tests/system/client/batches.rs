@@ -1,0 +1,144 @@
+//! Batches under one signature, the ids that they leave behind, and retries that come too late.
+
+use consortium::api::ProblemCode;
+use consortium::blocks::proof::Proof;
+use consortium::blocks::{SignedGroup, Transaction, codec};
+use consortium::client::{Keystore, dated_id, sequence_of};
+use consortium::committee::Height;
+
+use super::*;
+
+const MEMBER: &str = "ledger/alice";
+/// An expiry that marks a transaction as having an id.
+const MARKED: Height = Height(1_000);
+
+/// The key of [`Ledger::client`].
+fn signer() -> SecretKey {
+    SecretKey::from_seed([7; 32])
+}
+
+fn genesis(place: &Place) -> Genesis {
+    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("a ledger");
+    Genesis::from_json(&text).expect("a genesis file")
+}
+
+fn put(key: &str) -> Bytes {
+    let key = key.as_bytes();
+    let operation = Operation::Put { key, value: b"7" };
+    operation.to_bytes().expect("a short key").into()
+}
+
+fn put_with_id(sequence: u64) -> Transaction {
+    Transaction {
+        sequence,
+        expiry: MARKED,
+        operation: put(&format!("salary/{sequence}")),
+    }
+}
+
+/// Submits `groups` as one request, and returns the response as text.
+fn post(place: &Place, groups: &[SignedGroup]) -> String {
+    let body = Vec::from_iter(groups.iter().flat_map(codec::encode));
+    let (_, response) = place.post_bytes(MEMBER, "", "application/octet-stream", &body);
+    response.to_string()
+}
+
+#[tokio::test]
+async fn from_format_7_concurrent_writes_share_a_signature_but_no_proof() {
+    for (format, is_shared) in [("6", false), ("7", true)] {
+        let place = Place::new();
+        let _dev = Dev::start(&place, &["--names", "alice", "--format", format]);
+        let ledger = Ledger::of(&place);
+        let client = ledger.client(TrustRoot::of(&ledger.genesis).unwrap());
+
+        let submit = |number| client.submit(put(&format!("salary/{number}")), Wait::Durable);
+        let results = try_join_all((0..6).map(submit)).await.unwrap();
+        let mut groups = Vec::new();
+        for result in &results[4..] {
+            let limit = Duration::from_secs(30);
+            let proof = client.prove(result, Some(&ledger.genesis), limit).await;
+            let proof = proof.unwrap();
+            assert_eq!(proof.to_json().matches(&hex::encode("salary/")).count(), 1);
+            let Proof::Transaction(proof) = proof else {
+                panic!("{proof:?}");
+            };
+            groups.push(proof.group);
+        }
+        assert_eq!(groups[0].signature == groups[1].signature, is_shared);
+
+        // One of a batch can be sent alone, but members of an earlier release could not read it.
+        let chain = ledger.genesis.chain();
+        let batch = [1, 2].map(put_with_id);
+        let batch = SignedGroup::sign_together(&chain, &signer(), &batch, &[1; 32]);
+        let response = post(&place, &batch[1..]);
+        assert_eq!(response.contains("\"durable\""), is_shared, "{response}");
+        assert_eq!(response.contains("\"invalid\""), !is_shared, "{response}");
+    }
+}
+
+#[test]
+fn a_member_finds_an_id_in_its_file_before_and_after_a_restart() {
+    let place = Place::new();
+    place.found(&["--names", "alice"]);
+    let chain = genesis(&place).chain();
+    let mut member = place.start(MEMBER);
+
+    // The first 1,024 ids fill a chunk, which moves to the file.
+    let transactions = Vec::from_iter((0..1_100).map(put_with_id));
+    for batch in transactions.chunks(100) {
+        let groups = SignedGroup::sign_together(&chain, &signer(), batch, &[1; 32]);
+        let response = post(&place, &groups);
+        assert!(!response.contains("\"error\""), "{response}");
+    }
+
+    for _ in 0..2 {
+        // Only the table of ids knows that an expired transaction reuses a sequence number.
+        for (sequence, code) in [(3, "\"conflict\""), (5_000, "\"expired\"")] {
+            let probe = Transaction {
+                sequence,
+                expiry: Height(0),
+                operation: put("other"),
+            };
+            let probe = [SignedGroup::sign(&chain, &signer(), &[probe])];
+            place.until(code, || post(&place, &probe).contains(code).then_some(()));
+        }
+        assert_eq!(member.end("TERM"), Some(0));
+        member = place.start(MEMBER);
+    }
+
+    assert_eq!(member.end("TERM"), Some(0));
+    let genesis = "ledger/genesis.json";
+    let verdict = place.json(&["verify", "--dir", MEMBER, "--genesis", genesis]);
+    assert_eq!(verdict["ok"], true, "{verdict:#}");
+}
+
+#[tokio::test]
+async fn a_dated_id_that_is_too_old_gets_its_first_result_or_is_refused() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let ledger = Ledger::of(&place);
+    let client = ledger.client(TrustRoot::of(&ledger.genesis).unwrap());
+    let keystore = Keystore::at(place.path("ids"));
+    let write = async |id: &str, key: &str| {
+        let submitted = client.submit_named(&keystore, id, put(key), Wait::Durable);
+        submitted.await
+    };
+
+    write(&dated_id("in time"), "in-time").await.unwrap();
+    let refusal = write("since:1000000000:unknown", "late").await.unwrap_err();
+    assert!(refusal.has_code(ProblemCode::Expired), "{refusal:?}");
+    assert_eq!(client.get(b"late").await.unwrap().value, None);
+
+    // Another machine made this first attempt, and the ledger still has it.
+    let id = "since:1000000000:known";
+    let first = Transaction {
+        sequence: sequence_of(&signer().public(), id),
+        expiry: MARKED,
+        operation: put("known"),
+    };
+    let chain = ledger.genesis.chain();
+    post(&place, &[SignedGroup::sign(&chain, &signer(), &[first])]);
+    let before = client.get(b"known").await.unwrap();
+    assert_eq!(before.value.as_deref(), Some(&b"7"[..]));
+    assert!(write(id, "known").await.unwrap().height <= before.height);
+}
