@@ -300,6 +300,19 @@ fn results_reveal_only_readable_keys(place: &Place, billing: &mut Caller) {
         place,
         &["rejected a write to /v1/transactions", "token=writer"],
     );
+
+    // Sending one write of a batch does not open the others, although they have its signature.
+    let genesis = Genesis::from_json(&read(place, "genesis.json")).expect("a genesis file");
+    let batch = [32, 33].map(|sequence| Transaction {
+        sequence,
+        expiry: Height(1_000),
+        operation: put("z", "1").into(),
+    });
+    let batch = SignedGroup::sign_together(&genesis.chain(), &key(), &batch, &[1; 32]);
+    writer.submit(&codec::encode(&batch[0])).ok();
+    operator(place).submit(&codec::encode(&batch[1])).ok();
+    assert!(writer.get(&lookup(32)).ok()["proof"].is_object());
+    writer.get(&lookup(33)).is(403, "forbidden", "'writer'");
 }
 
 fn only_sign_as_gets_operations_signed(place: &Place, billing: &mut Caller) {
