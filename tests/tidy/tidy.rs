@@ -132,6 +132,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "HMAC, which ring calls signing",
     ),
     ("src/blocks/transaction.rs", "groups of a client"),
+    ("src/blocks/shared_signature.rs", "batches of a client"),
     ("src/member/node/http/signed_reply.rs", "replies to clients"),
     ("src/member/node/current/mod.rs", "attestations of reads"),
     ("src/api/jobs.rs", "a job's reports to its own member"),

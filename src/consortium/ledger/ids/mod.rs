@@ -11,7 +11,7 @@
 //! it only lets a member answer a retry instead of ordering it.
 //!
 //! No id is released early. A signer cannot know that its caller has received the result, so the
-//! retry may yet reach another signer, which has only the ledger to ask. A busy ledger therefore has
+//! retry may yet reach another signer, which has only the ledger to ask. A busy ledger thus has
 //! hundreds of millions of ids, whose `records` are in a file and whose `index` is in memory.
 //!
 //! An id is recorded under its key. The modules `names` and `twins` make it protect the other keys
@@ -258,7 +258,7 @@ impl Ledger {
             Some(NewId {
                 account,
                 record: IdRecord::new(name, &executed.operation, executed.height, code),
-                write: fresh.named_write.filter(|_| code == 0),
+                write: if code == 0 { fresh.named_write } else { None },
             })
         });
 

@@ -51,7 +51,7 @@ impl IdFile for LazyFile {
         match self.put(bytes) {
             Ok(stored) => Some(Arc::new(Page(stored))),
             Err(error) => {
-                tracing::warn!(%error, "cannot write ids to a scratch file, so they stay in memory");
+                tracing::warn!(%error, "cannot write ids to a file, so they stay in memory");
                 None
             }
         }
