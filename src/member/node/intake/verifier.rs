@@ -374,7 +374,7 @@ impl Checks {
             self.signature_cache.note([check.name()].into_iter());
             Ok(CheckedGroup {
                 read_bytes: self.read_bytes(&group),
-                group: hold_for((signed, group)),
+                group: vouch((signed, group)),
             })
         };
         opened.into_iter().map(verify).collect()
