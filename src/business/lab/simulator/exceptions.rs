@@ -32,7 +32,7 @@ pub(crate) enum Reason {
     },
 }
 
-const DATED_IDS: &str = "An id carries its time, so that a late retry is refused and not executed.";
+const DATED_IDS: &str = "The caller uses a dated id, whose late retry is refused and not executed.";
 
 const EXCEPTIONS: &[Exception] = &[
     Exception {
@@ -57,7 +57,12 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "late-retry-by-a-new-key",
         symptoms: &[ExecutedTwice, EffectDenied],
-        when: &[&[Repeated], &[KeyReplaced, IdentityReplaced], &[DaysPassed]],
+        when: &[
+            &[Repeated],
+            &[UndatedId],
+            &[KeyReplaced, IdentityReplaced],
+            &[DaysPassed],
+        ],
         reason: Reason::Fault {
             cause: "Members recognise the id of a former key for only 24 hours.",
             remedy: DATED_IDS,
@@ -68,6 +73,7 @@ const EXCEPTIONS: &[Exception] = &[
         symptoms: &[ExecutedTwice, EffectDenied],
         when: &[
             &[Repeated],
+            &[UndatedId],
             &[Restored],
             &[DaysPassed],
             // A desk that still has its journal must recognise the request.

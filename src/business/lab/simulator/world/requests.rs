@@ -84,8 +84,15 @@ impl World {
         }
 
         self.ids += 1;
+        let mut id = format!("request-{}", self.ids);
+        if step.has(Flag::Dated) {
+            id = consortium_client::dated_id(&id);
+        } else {
+            origin.facts.insert(Fact::UndatedId);
+        }
+
         Some(Write {
-            id: format!("request-{}", self.ids),
+            id,
             company: step.company,
             partner: None,
             via,
