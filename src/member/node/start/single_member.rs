@@ -123,7 +123,7 @@ impl SingleMember {
         };
 
         self.now = self.now + PAUSE;
-        let submission = hold_for((signed, group)); // We have just signed it.
+        let submission = vouch((signed, group)); // We have just signed it.
         self.handle(Input::Command(Command::Submit(submission)))?;
 
         for _ in 0..TIMERS_MAX {
