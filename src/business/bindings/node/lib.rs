@@ -27,7 +27,7 @@ pub fn call(
     outcome(env, result)
 }
 
-/// Starts a call. Returns an object with the `promise` of its outcome, and the `task` for [`cancel`].
+/// Starts a call, and returns the `promise` of its outcome and the `task` for [`cancel`].
 #[napi(catch_unwind)]
 pub fn start(
     env: &Env,

@@ -165,7 +165,7 @@ impl Credentials {
         // Only a token and a password are protected from plain HTTP and from other members.
         if name == AUTHORIZATION {
             return Err(invalid(
-                "give a token, or NAME:PASSWORD@ in the address, instead of an Authorization header",
+                "instead of an Authorization header, give a token or NAME:PASSWORD@ in the URL",
             ));
         }
 
