@@ -922,7 +922,7 @@ export class LedgerError extends Error {
 /** No quorum has confirmed that a read has the newest state. Its `code` is `not_current`. */
 export class NotCurrent extends LedgerError {
   constructor(message: string, height: number | null);
-  /** The height of the newest proved state, if any. A read `at` that height needs no quorum. */
+  /** The height of the newest proved state, if it is known. */
   height: number | null;
   status: 503;
 }

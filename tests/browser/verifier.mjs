@@ -7,7 +7,6 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
-import { Guard } from "../../clients/javascript/guard.js";
 import { text, Verifier } from "../../clients/javascript/index.js";
 import {
   changed,
@@ -329,7 +328,7 @@ test("the page joins a record's parts as the program does", async () => {
 
 const SECOND_BUSINESS = { skip: !IS_LONG };
 
-test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS, async (t) => {
+test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS, async () => {
   await ledger.stop();
   ledger = await Ledger.start("--names", "mason,sparks,harbour,volt");
   write("rulebook.toml", source("examples/construction/rulebook.toml"));
@@ -359,13 +358,8 @@ test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS,
   const record = { ...earlier, application: "E1/3", number: 3, _private: references };
   const figures = { gross: 11000, increase: 2000, retention: 60.01, net_due: 1939.99 };
   const part = `_private/mason/_fields/lasting/mason,sparks/certificates/E1/3/${id}`;
-  t.mock.method(Guard.prototype, "check", async () => {});
-  await cheat.transact({
-    do: [
-      { key: "certificates/E1/3", value: JSON.stringify(record) },
-      { key: part, value: JSON.stringify(figures) },
-    ],
-  });
+  await cheat.put(part, JSON.stringify(figures));
+  await ledger.post({ put: { key: "certificates/E1/3", value: JSON.stringify(record) } });
 
   await run("disclose certificates/E1/2 --as sparks --proof alone.proof");
 
