@@ -11,7 +11,7 @@ use crate::findings::Fact::*;
 use crate::findings::Symptom::*;
 use crate::findings::{Fact, Finding, Symptom};
 use crate::limits::Limit;
-use crate::plan::{Program, Slip as Mistake, Space, Via as Interface};
+use crate::plan::{Slip as Mistake, Space, Via as Interface};
 
 struct Exception {
     name: &'static str,
