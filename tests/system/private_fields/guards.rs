@@ -53,13 +53,10 @@ pub(super) async fn propose(
         Proposal::of_update(parties.collect(), 600, update)
     };
     let proposal = proposal.with_title("Terms").expect("a valid title");
-    let checked = proposer
+    let operation = encoded(Operation::Propose(proposal));
+    let (submitted, _) = proposer
         .entries
-        .check(encoded(Operation::Propose(proposal)))
-        .await?;
-    let submitted = proposer
-        .entries
-        .submit(&checked, None, Wait::Durable)
+        .submit(operation, None, Wait::Durable)
         .await?;
     Ok(agreement(proposer, submitted.result).await)
 }

@@ -5,7 +5,7 @@
 //! record, and nothing conflicts with that. Any other write may succeed or fail.
 
 use super::rulebook::{Audience, Protection};
-use super::{Content, Model, Operation, Parties, Presence, Write};
+use super::{Content, Model, Operation, Parties, Write};
 use crate::findings::{Fact, Symptom};
 use crate::plan::{Company, Field, Readers, Slip, Space, Via};
 

@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn heard(from: MemberId, message: fsm::Message) -> Input<Consortium> {
-        let message = Heard::Order(hold_for(message));
+        let message = Heard::Order(vouch(message));
         Input::Message { from, message }
     }
 
