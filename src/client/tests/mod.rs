@@ -51,6 +51,8 @@ enum Acts {
     Silent,
     /// Refuses with a status.
     Refuses(u16, Option<u64>),
+    /// Says that too few members hold an erasable value.
+    LacksValue,
     /// Rejects the client's token.
     Denies,
     /// Cannot be reached.
@@ -379,6 +381,10 @@ impl Transport for World {
                         Problem::new(401, ProblemCode::Unauthenticated, "expired", "help");
                     return Err(AskError::Problem(problem));
                 }
+                Acts::LacksValue => {
+                    let problem = Problem::new(422, ProblemCode::ValueMissing, "missing", "help");
+                    return Err(AskError::Problem(problem));
+                }
                 Acts::Refuses(status, retry_after_ms) => {
                     return Err(AskError::Problem(Problem {
                         retry_after_ms,
@@ -401,7 +407,7 @@ impl Transport for World {
         let found = match acts {
             Acts::After(_) | Acts::GivesNoPath => self.transaction_of(member, sequence),
             Acts::Hangs => return Box::pin(std::future::pending()),
-            Acts::Denies => None,
+            Acts::Denies | Acts::LacksValue => None,
             Acts::Silent | Acts::Refuses(..) | Acts::Gone | Acts::Forges | Acts::Lies(_) => None,
         };
         let none =
@@ -653,6 +659,22 @@ async fn one_refusal_alone_decides_nothing() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_is_missing_only_if_no_member_admits_its_transaction() {
+    let submit = async |acts| {
+        let client = World::new(acts).client(Options::default());
+        client.submit(OPERATION, Wait::Durable).await
+    };
+
+    for holder in 0..4 {
+        let mut acts = [Acts::LacksValue; 4];
+        acts[holder] = Acts::After(5);
+        assert!(submit(acts).await.is_ok(), "member {holder} has the value");
+    }
+    let refused = submit([Acts::LacksValue; 4]).await;
+    assert!(refused.is_err_and(|error| error.has_code(ProblemCode::ValueMissing)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@
 //! A single member may lie, so the client accepts:
 //! - a result if a Merkle path links it to a valid certificate, or if f + 1 members report it;
 //! - a rejection if f + 1 members give the same code, or if the client knows fewer members and all
-//!   of them do;
+//!   of them do. Only all members together can say that an erasable value is missing;
 //! - a single member's report that the transaction is ordered, in which case the caller gets no
 //!   result.
 //!
@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_api::{Answers, Problem, Settled, Submitted, Wait};
+use consortium_api::{Answers, Problem, ProblemCode, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
 use consortium_blocks::{SignedGroup, receipts};
 use consortium_committee::{Certificate, Height};
@@ -335,7 +335,12 @@ impl<'a> ResultQuorum<'a> {
             return Assessment::Deferred(problem.retry_after_ms, problem.message.clone());
         }
 
-        let need = self.members_needed();
+        // A correct member may lack a value that a slow one holds, and is about to pass on.
+        let need = if problem.code == ProblemCode::ValueMissing {
+            self.members_count
+        } else {
+            self.members_needed()
+        };
         let pending = &mut self.pending[index];
         pending.refused.insert(member, problem.clone());
 

@@ -441,11 +441,17 @@ impl Running {
             return;
         }
 
+        // The peer's share of uploads bounds this. Its time would soon use up the rate of `serve`.
+        let holdings = &self.worker.holdings;
+        let stored = holdings.upload(
+            &Uploader::Peer(peer),
+            Some(claim.signer),
+            deposit.as_slice(),
+        );
+        self.unless_failed(stored);
+
         let name = claim.name();
         self.serve(peer, Frame::Lack(name), |holdings| {
-            let signer = Some(claim.signer);
-            holdings.upload(&Uploader::Peer(peer), signer, deposit.as_slice())?;
-
             let is_vouched = matches!(holdings.hold_for(claim)?, Found::Held(_) | Found::Forgotten);
             Ok(is_vouched.then_some(Frame::Confirm(name)))
         });
