@@ -72,7 +72,7 @@ async fn from_format_7_concurrent_writes_share_a_signature_but_no_proof() {
         let batch = SignedGroup::sign_together(&chain, &signer(), &batch, &[1; 32]);
         let response = post(&place, &batch[1..]);
         assert_eq!(response.contains("\"durable\""), is_shared, "{response}");
-        assert_eq!(response.contains("\"invalid\""), !is_shared, "{response}");
+        assert_eq!(response.contains("\"not_ready\""), !is_shared, "{response}");
     }
 }
 

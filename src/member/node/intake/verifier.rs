@@ -31,7 +31,7 @@ use consortium_fsm as fsm;
 use consortium_machine::Input;
 use consortium_membership::register::{self, Act};
 use consortium_net::{Inbound, Lane};
-use consortium_replica::{Command, FrameChecker, HearError, Heard, Opened};
+use consortium_replica::{Command, Denied, FrameChecker, HearError, Heard, Opened};
 
 use super::pending_replies::Refused;
 use super::signature_cache::SignatureCache;
@@ -387,14 +387,13 @@ impl Checks {
         let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
 
         let rules = self.rules();
-        for one in &group.transactions {
-            if signed.shares_signature() && !rules.has(Feature::SharedSignatures) {
-                return Err(Refused::Operation {
-                    sequence: one.sequence,
-                    reason: format!("a ledger of {rules} does not support shared signatures"),
-                });
-            }
+        if signed.shares_signature() && !rules.has(Feature::SharedSignatures) {
+            // This member may be just behind the switch, so the refusal must not be final.
+            let state = "not yet on a format with shared signatures";
+            return Err(Denied::NotReady { state }.into());
+        }
 
+        for one in &group.transactions {
             let checked = self.check(&one.operation, rules, Origin::Client);
             checked.map_err(|reason| Refused::Operation {
                 sequence: one.sequence,
