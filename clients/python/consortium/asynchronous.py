@@ -19,7 +19,7 @@ from .errors import Error, Incomplete
 from .events import Change, Event
 from .keys import File, Key
 from .listing import PendingListing
-from .native import Wait, wait_in_loop
+from .native import Wait, exception, wait_in_loop
 from .proofs import Disclosed, Genesis, Page
 from .proposals import Proposal
 from .records import Entry, Moment, Space
@@ -116,7 +116,7 @@ class AsyncClient:
         if len({key for key, _ in unsent}) < len(unsent):
             raise ValueError("a key is given twice, but the puts execute in any order")
 
-        results: list[Written | Exception] = []
+        results: list[Written | Error] = []
         sent: deque[Call] = deque()
         try:
             while unsent or sent:
@@ -126,7 +126,7 @@ class AsyncClient:
                 try:
                     fields = await self._connection.complete(sent.popleft())
                     results.append(Written(self._connection, fields))
-                except (Error, ValueError) as error:
+                except Error as error:
                     results.append(error)
         finally:
             for call in sent:
@@ -173,15 +173,6 @@ class AsyncClient:
     async def submit(self, operation: bytes, *, id: str | None = None) -> Written:
         """Signs and sends an operation in the binary encoding of the ledger's application."""
         return await self._write("submit", operation=operation, id=id)
-
-    async def sign(self, operation: bytes) -> bytes:
-        """Returns a signed transaction for `send`. It expires after about 5,000 blocks."""
-        signed: bytes = await self._connection.call("sign", operation=operation)
-        return signed
-
-    async def send(self, signed: bytes) -> Written:
-        """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
-        return await self._write("send", signed=signed)
 
     async def get(self, key: Text) -> Found:
         """Returns the current value of `key`. For a forgettable one, use `entries().read`."""
@@ -301,6 +292,9 @@ class AsyncClient:
             id=id,
             with_receipt=True,
         )
+        if not proposed["agreement"]:
+            message = "an earlier attempt has made the proposal, so look it up with `agreements`"
+            raise exception({"kind": "refused", "code": "already_executed", "message": message})
         return Proposed(self._connection, proposed)
 
     async def accept(self, agreement: str) -> Accepted:

@@ -125,8 +125,6 @@ class Client(Blocking[AsyncClient]):
     transact = blocking(AsyncClient.transact)
     dry_run = blocking(AsyncClient.dry_run)
     submit = blocking(AsyncClient.submit)
-    sign = blocking(AsyncClient.sign)
-    send = blocking(AsyncClient.send)
     get = blocking(AsyncClient.get)
 
     create_space = blocking(AsyncClient.create_space)

@@ -6,7 +6,7 @@ from .invisible import printable
 
 
 class Error(Exception):
-    """The base of all exceptions here, except `ValueError` and `TypeError` for wrong arguments."""
+    """The base of all exceptions here, except those for an argument of the wrong type."""
 
     code: str = "other"
     """The name of the cause, such as `denied`. Branch on this, and not on the message."""
@@ -27,6 +27,10 @@ def restore(kind: type[Error], args: tuple[object, ...]) -> Error:
     error = kind.__new__(kind)
     error.args = args
     return error
+
+
+class InvalidArgument(Error, ValueError):
+    """An argument is invalid, such as a value that is too long, so nothing was sent."""
 
 
 class ProofError(Error):
@@ -74,7 +78,7 @@ class Incomplete(Error):
     """Some puts of `put_many` failed. `results` has each put's `Written` or error, in order."""
 
     def __init__(self, results: Sequence[object]) -> None:
-        errors = [result for result in results if isinstance(result, Exception)]
+        errors = [result for result in results if isinstance(result, Error)]
         super().__init__(f"{len(errors)} of {len(results)} puts failed, the first with {errors[0]}")
         self.results = results
 

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any, Self
 
 from .encoding import time_of
+from .errors import Error
 from .native import Fields, exception
 
 
@@ -75,13 +76,15 @@ class Event:
     signer: str | None
     """The name of the key `client`. No proof covers it, so it is compared with other members."""
     operation: Any
-    """The operation in the application's JSON, for example {"put": {"key": "a", "value": "b"}}."""
+    """The operation in the application's JSON, for example {"put": {"key": "a", "value": "b"}}.
+
+    Members show some operations only in hex, such as a proposal. `changes` decodes them."""
     code: int
     """0 if the transaction succeeded. Otherwise it changed nothing."""
     value: bytes
     agreement: AgreementStep | None
-    """What it did to an agreement. If it executed one, `operation` is the agreed `transact`."""
-    unreadable: tuple[Exception, ...]
+    """What it did to an agreement."""
+    unreadable: tuple[Error, ...]
     """Why confidential changes did not open. `operation` has them as they are stored."""
 
     @classmethod

@@ -14,7 +14,6 @@ from weakref import WeakKeyDictionary
 
 from . import errors
 from .disclosure import ConfidentialError
-from .invisible import printable
 
 if TYPE_CHECKING:
     from ._native import Call, Handle
@@ -32,6 +31,7 @@ EXCEPTIONS: dict[str, type[errors.Error]] = {
     "access": errors.AccessError,
     "cancelled": errors.Unreachable,
     "file": errors.UnusableFile,
+    "invalid": errors.InvalidArgument,
     "neighbours": errors.ProofHasNeighbours,
     "no_value": errors.NoValue,
     "not_current": errors.NotCurrent,
@@ -43,11 +43,8 @@ EXCEPTIONS: dict[str, type[errors.Error]] = {
 DETAILS = ("code", "field", "height", "key", "retry_after_ms", "rule")
 
 
-def exception(failure: Fields) -> errors.Error | ValueError:
+def exception(failure: Fields) -> errors.Error:
     kind, code, message = failure["kind"], failure["code"], failure["message"]
-    if kind == "invalid":
-        return ValueError(printable(message))
-
     if kind in ("refused", "access"):
         message = f"{code}: {message}"
     if failure.get("help"):

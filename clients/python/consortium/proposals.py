@@ -6,6 +6,7 @@ from typing import Self
 
 from .answers import Stamp
 from .encoding import time_of
+from .errors import Error
 from .native import Fields, exception
 from .terms import Step, Transaction
 from .updates import FieldSet, Update
@@ -29,7 +30,7 @@ class Proposal:
     transaction: Transaction
     update: Update | None
     """The update that executes instead of `transaction`, which is then only a placeholder."""
-    unreadable: Exception | None
+    unreadable: Error | None
     """Why the terms do not decrypt. They are then as the ledger stores them."""
 
     @classmethod

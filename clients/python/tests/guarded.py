@@ -4,6 +4,7 @@ import json
 import ssl
 import subprocess
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -12,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, ClassVar
 
-from consortium import Client, Credentials, Genesis, Key
+from consortium import Client, Credentials, Genesis, Key, Unreachable
 
 from .ledger import TIMEOUT, Ledger
 
@@ -33,6 +34,16 @@ class Front:
     url: str
     seen: list[tuple[str, str, str | None]] = field(default_factory=list)
     """The method, the path and the `Authorization` header of each request."""
+
+
+def wait_until_up(client: Client) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while time.monotonic() < deadline:
+        with suppress(Unreachable):
+            client.get("any")
+            return
+        time.sleep(0.1)
+    client.get("any")
 
 
 class Guarded(Ledger):
@@ -68,8 +79,7 @@ class Guarded(Ledger):
         genesis = Genesis.load(cls.folder / "ledger/genesis.json")
         for entry in cls.credentials():
             # Each member must be up, or a test that expects a rejection would find it down.
-            with Client(None, genesis, credentials=entry, timeout=TIMEOUT) as client:
-                client.get("any")
+            wait_until_up(Client(None, genesis, credentials=entry, timeout=TIMEOUT))
 
     @classmethod
     def command(cls, *words: str) -> str:

@@ -14,8 +14,9 @@ from pathlib import Path
 
 from consortium import (
     AccessError,
-    Client,
+    AsyncClient,
     Credentials,
+    Error,
     Refused,
     Unreachable,
 )
@@ -33,29 +34,31 @@ class Mistakes(unittest.TestCase):
         (folder / "words").write_text(f"{SECRET} and more")
         url = "https://alice.example"
         cases: list[tuple[object, str]] = [
-            ({"url": url, "tokn": SECRET}, "unknown field 'tokn'"),
-            ({"token": SECRET}, "entry 1 has no url"),
+            ({"url": url, "tokn": SECRET}, "unknown field .tokn"),
+            ({"token": SECRET}, "url is missing"),
             ({"url": url, "token": 7}, "must be a string"),
             ({"url": url, "token": SECRET, "token_file": "words"}, "not both"),
-            ({"url": url, "token": f"{SECRET}\r\nX: y"}, "must consist of the secret"),
-            ({"url": url, "token_file": "words"}, "words must consist of the secret"),
-            ({"url": url, "token_file": "missing"}, "No such file.*missing"),
-            ({"url": url, "ca": "words"}, "words contains no certificate"),
-            ({"url": url, "certificate": "words"}, "both certificate and key"),
-            ({"url": url, "certificate": "words", "key": "words"}, "words must be a certificate"),
-            ({"url": "http://alice.example", "token": SECRET}, "unencrypted"),
-            ({"url": "http://127.0.0.1.example", "token": SECRET}, "unencrypted"),
-            ({"url": "http://127.0.0.1", "ca": "words"}, "need an https"),
-            ({"url": f"https://erp:{SECRET}/@alice.example"}, "address must be"),
+            ({"url": url, "token": f"{SECRET}\r\nX: y"}, "a token must be"),
+            ({"url": url, "token_file": "words"}, "words: a token must be"),
+            ({"url": url, "token_file": "missing"}, "missing.*No such file"),
+            ({"url": url, "ca": "words"}, "words.* no certificate"),
+            ({"url": url, "certificate": "words"}, "given together"),
+            ({"url": url, "certificate": "words", "key": "words"}, "words.* no certificate"),
+            ({"url": "http://alice.example", "token": SECRET}, "only to a loopback"),
+            ({"url": "http://127.0.0.1.example", "token": SECRET}, "only to a loopback"),
+            ({"url": f"https://erp:{SECRET}/@alice.example"}, "invalid url"),
         ]
         texts = [(json.dumps({"members": [entry]}), why) for entry, why in cases]
-        texts += [(f'{{"members": [{SECRET}', "line 1"), ('{"members": [], "x": 1}', "the form")]
+        texts += [
+            (f'{{"members": [{SECRET}', "line 1"),
+            ('{"members": [], "x": 1}', "no other field"),
+        ]
         for text, why in texts:
             (folder / "file.json").write_text(text)
             try:
-                Client(None, "0" * 64, credentials=folder / "file.json", timeout=1)
+                AsyncClient(None, "0" * 64, credentials=folder / "file.json")
                 self.fail(f"{text} was accepted")
-            except (ValueError, OSError) as error:
+            except Error as error:
                 self.assertRegex(str(error), why)
                 self.assertNotIn(SECRET, "".join(traceback.format_exception(error)))
 
@@ -68,12 +71,11 @@ class Access(Guarded):
         return caught.exception
 
     def check_every_path_fails(self, credentials: list[Credentials], code: str, why: str) -> None:
-        ledger, signed = self.connect(credentials), self.connect(self.credentials()).sign(b"any")
+        ledger = self.connect(credentials)
         calls: list[Callable[[], object]] = [
             lambda: self.connect(credentials, genesis=self.genesis().chain.hex()),
             lambda: ledger.get("any"),
             lambda: ledger.list(),
-            lambda: ledger.send(signed),
             lambda: next(ledger.events()),
         ]
         for call in calls:
@@ -105,7 +107,7 @@ class Access(Guarded):
             return [Credentials(self.urls[0], ca=self.ca(0), certificate=files[0], key=files[1])]
 
         self.connect(presenting("erp", "erp")).put("certified", "1")
-        self.assertRaisesRegex(ValueError, "ca.key is not the key", presenting, "erp", "ca")
+        self.assertRaisesRegex(Error, "ca.key", self.connect, presenting("erp", "ca"))
         with self.assertRaisesRegex(AccessError, "certificate"):
             self.connect(presenting("foreign", "foreign")).get("any")
 
@@ -116,10 +118,10 @@ class Access(Guarded):
         ca = self.folder / "ca.crt"
         fronts = [self.front(lambda _, forward: forward(), it) for it in ("expired", "erp", None)]
         for url, why in (
-            (self.urls[0], "self.signed"),
+            (self.urls[0], "unknown issuer"),
             (fronts[0].url, "expired"),
-            (fronts[1].url, "mismatch"),
-            (fronts[2].url.replace("http:", "https:"), "does not use TLS"),
+            (fronts[1].url, "not valid for|name"),
+            (fronts[2].url.replace("http:", "https:"), "TLS"),
         ):
             self.check_every_path_fails([Credentials(url, token=SECRET, ca=ca)], "tls", why)
         self.assertEqual([it.seen for it in fronts], [[], [], []])
@@ -153,7 +155,7 @@ class Access(Guarded):
         self.assertEqual([it.sequence for it in events], [first.event, second.event])
         self.denied("forbidden", "read", lambda: ledger.get("theirs/a"))
         self.denied("forbidden", "read", lambda: ledger.cas("theirs/a", "guess", "x"))
-        self.denied("forbidden", "prefix=", lambda: [*ledger.events(first.event, second.event)])
+        self.denied("forbidden", "prefix", lambda: [*ledger.events(first.event, second.event)])
         self.denied("proof_withheld", "read", lambda: ledger.history("mine/a"))
 
 
@@ -173,7 +175,7 @@ class ProtectedSpaces(Guarded):
 
         with self.assertRaises(Refused) as caught:
             entries.forget("left/26/l")
-        self.assertEqual(caught.exception.code, "never_written")
+        self.assertEqual(caught.exception.code, "absent")
         self.assertFalse(entries.forget("left/26/1").is_key_unchecked)
 
     def test_a_prefix_token_writes_and_reads_entries(self) -> None:

@@ -28,7 +28,7 @@ class Entries(Ledger):
             lambda: self.entries.set(key, {"a": 1}),
             lambda: self.alice.cas(key, None, "1"),
         ):
-            self.assertRaisesRegex(Refused, "reserved for shared tables", write)
+            self.assertRaisesRegex(Refused, "nothing was sent", write)
 
     def spaces(self, name: str) -> list[str]:
         """Creates a plain, a forgettable and a confidential space, and one that is both."""
@@ -90,7 +90,7 @@ class Entries(Ledger):
             ("mixed/n1", "1", "done"),
             ("mixed/once", "second", "fixed"),
             ("mixed/n" + "k" * 2000, "1", "invalid"),
-            ("mixed/n3", "v" * 200_000, "too_large"),
+            ("mixed/n3", "v" * 200_000, "invalid"),
             ("mixed/people1", "Ann", "done"),
             ("mixed/People1", "Ann", "undeclared"),
             ("_private/alice/mixed/1", "Ann", "done"),

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from consortium import Client, Error, Key, Refused, Rejected, Space
+from consortium import Client, Error, InvalidArgument, Key, Refused, Rejected, Space
 
 from .ledger import Ledger
 
@@ -55,9 +55,9 @@ class Records(Ledger):
             lambda: next(ledger.events(signer="")),
         ]
         for call in calls:
-            self.assertRaises((Refused, ValueError), call)
+            self.assertRaises((Refused, InvalidArgument), call)
         self.assertRaises(ValueError, ledger.list, at=datetime(2026, 1, 1))
-        self.assertRaises(ValueError, Client(self.urls, self.genesis()).put, "a", "b")
+        self.assertRaises(InvalidArgument, Client(self.urls, self.genesis()).put, "a", "b")
 
     def test_a_transaction_makes_all_changes_or_none(self) -> None:
         ledger = self.client()
@@ -137,7 +137,7 @@ class Records(Ledger):
         for call in (
             lambda: ledger.delete("never written"),
             lambda: ledger.put_many({"_tables/\x1b[2J": "1"}),
-            lambda: ledger.get("_private/nobody/\x1b[2J"),
+            lambda: ledger.put("_private/nobody/\x1b[2J", "1"),
             lambda: ledger.genesis.check("{}"),
             lambda: Key.load(self.folder / "\x1b[2J"),
         ):
@@ -154,7 +154,7 @@ class Records(Ledger):
         self.assertEqual(Key.named("open", self.folder / "home").public, public)
         (self.folder / "home/open.key").chmod(0o644)
         self.assertRaisesRegex(Error, "chmod 600", Key.named, "open", self.folder / "home")
-        self.assertRaises(ValueError, Key.named, "../open", self.folder / "home")
+        self.assertRaises(Error, Key.named, "../open", self.folder / "home")
 
     def test_an_unusable_home_is_named(self) -> None:
         (self.folder / "file").touch()

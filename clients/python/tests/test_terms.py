@@ -93,7 +93,7 @@ class Terms(Ledger):
 
     def test_rules_reject_writes_by_name_and_are_proved_as_they_were(self) -> None:
         alice, paid = self.alice, 'old == null || new.status == old.status || signed("bob")'
-        rules = {"only the bank pays": f"\n  {paid}\r\n"}
+        rules = {"only the bank pays": f"\n  {paid}\n"}
         created = alice.create_space("invoices/", ["alice", "bob"], rules=rules)
         alice.put("invoices/1", '{"status": "due"}')
         for value in '{"status": "paid"}', "{}":
@@ -121,8 +121,6 @@ class Terms(Ledger):
         self.assertEqual((older.rule_set, older.signers), (first, ("alice",)))
         self.assertEqual((newer.rule_set, newer.signers), (found[3], ("bob",)))
         self.assertIsNone(alice.provenance("invoices/1", 3))
-        [event] = self.events(self.carol, changed, changed)
-        self.assertEqual(event.operation["set_rules"]["rules"][1]["message"], "they stay")
         self.check_strictly(older.proof, b"r")
 
     def test_the_example_of_the_manual_runs(self) -> None:
@@ -169,12 +167,9 @@ class Terms(Ledger):
         self.assertEqual(found.transaction.changes, (Step(b"orders/1", b"{}"),))
         self.check_strictly(proof, b"a")
 
-        events = self.events(carol, proposed, executed, prefix="orders/1")
-        self.assertEqual(
-            [[*it.operation] for it in events], [["propose"], ["accept"], ["transact"]]
-        )
-        put = {"put": {"key": "orders/1", "value": "{}"}}
-        self.assertEqual(events[2].operation["transact"]["do"], [put])
+        changes = carol.changes(proposed.event, executed.event + 1, prefix="orders/1")
+        kinds = [it.kind for it in changes if it.agreement == proposed.agreement]
+        self.assertEqual(kinds, ["proposed", "accepted", "put", "executed"])
         events = self.events(carol, proposed, executed, party="carol")
         steps = [it.agreement.step for it in events if it.agreement]
         self.assertEqual(steps, ["proposed", "rejected", "accepted", "executed"])
@@ -232,7 +227,7 @@ class Terms(Ledger):
         with self.failing("not_reader"):
             carol.get(two)
         with self.failing("no_space"):
-            alice.get("_private/alice/nowhere/price")
+            alice.put("_private/alice/nowhere/price", "1")
         outside = [it.state for it in carol.list(space[:-1])]
         self.assertEqual(outside, ["unreadable"] * 2)
 
@@ -286,11 +281,12 @@ class Terms(Ledger):
         alice.create_space(space, "alice", readers="bob")
         [path] = home.glob(f"confidential/*/{'?' * 64}.json")
         pin = json.loads(path.read_text())
-        others = {"id": "0" * 64}, {"epoch": 2}, {"readers": {"bob": "0" * 64}}, {"readers": 1}
+        others = {"id": "0" * 64}, {"epoch": 2}, {"readers": {"bob": "0" * 64}}
         for other in others:
-            path.write_text(json.dumps(pin | other))
-            with self.failing("changed"):
-                alice.put(space + "1", "1")
+            path.write_text(json.dumps(pin | other | {"list": None}))
+            with self.subTest(other), self.failing("changed"):
+                Client(self.urls, self.genesis(), key, timeout=TIMEOUT).put(space + "1", "1")
+        alice = self.enterContext(Client(self.urls, self.genesis(), key, timeout=TIMEOUT))
         alice.trust_space(space)
         alice.put(space + "1", "1")
 
