@@ -29,6 +29,7 @@ mod unsaved;
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
+use consortium_committee::Height;
 use consortium_engine_client::unstable::{
     Attempt, Fate, Likeness, Recalled, Trace, Verdict, decide, in_doubt,
 };
@@ -253,21 +254,24 @@ impl Entries {
     }
 
     /// Waits for a current read, so that members that lag cannot deny a write that has executed.
-    async fn await_current_state(&self) -> Result<(), Error> {
+    /// Returns a height that the ledger has reached.
+    async fn await_current_state(&self) -> Result<Height, Error> {
         let writer = self.writer()?;
+        let known = writer.client.shared.known_height();
         if !writer.has_spaces() {
-            return Ok(());
+            return Ok(known);
         }
 
         let read = writer.client.query(Query::Get(RULEBOOK.into(), None));
         match Box::pin(read).await {
+            Ok(page) => Ok(page.height),
             Err(
                 error @ (ClientError::NotCurrent { .. }
                 | ClientError::TimedOut { .. }
                 | ClientError::Unreachable { .. }),
             ) => Err(error.into()),
             // The credentials need not allow this read.
-            Ok(_) | Err(_) => Ok(()),
+            Err(_) => Ok(known),
         }
     }
 }

@@ -121,6 +121,9 @@ impl Entries {
             return Ok(operation);
         }
 
+        // The members must not be asked about a key that the guard takes for a hidden name.
+        self.inspect(self.guard()?, operation.clone()).await?;
+
         let stated = terms.transaction.conditions.len() + terms.transaction.changes.len();
         if stated + keys.len() > TERMS_MAX {
             return Err(Error::invalid(format!(
@@ -184,7 +187,8 @@ impl Entries {
         let writer = self.writer()?;
         let keystore = without_saving(writer.keystore().unwrap_or_else(|_| Keystore::at("")));
         writer.client.shared.refresh_height().await?;
-        let began_at = writer.client.shared.known_height();
+        let current = self.await_current_state().await?;
+        let began_at = writer.client.shared.known_height().max(current);
 
         for number in 1..=SERIES_MAX {
             let named = Request {
@@ -245,7 +249,11 @@ impl Entries {
             return Ok(false);
         };
 
-        let page = self.writer()?.client.query(Query::Agreement(id)).await?;
+        let page = match self.writer()?.client.query(Query::Agreement(id)).await {
+            // A token for a prefix gets no proof, and a second agreement does no harm.
+            Err(error) if error.has_code(ProblemCode::ProofWithheld) => return Ok(false),
+            page => page?,
+        };
         let agreement = page.answer.agreements.first();
         Ok(agreement.is_some_and(|found| found.state_at(page.time_us) == AgreementState::Open))
     }
