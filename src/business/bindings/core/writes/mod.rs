@@ -1,12 +1,11 @@
 //! The calls that write. Each becomes one call of the Rust client, which forms the batches.
 
 mod request;
-mod signed;
 
 use consortium_client::api::{Submitted, Wait};
 use consortium_client::application::records::unstable::Rejection;
 use consortium_client::application::records::{Operation, Transaction};
-use consortium_client::crypto::{Digest, SecretKey};
+use consortium_client::crypto::Digest;
 use consortium_client::entries::{self, Entries, PendingWrite, Written};
 use consortium_client::{Bytes, Shown, failed_key_of};
 
@@ -32,16 +31,6 @@ impl Write {
         match self {
             Self::Execute(action, options) => execute(connection, action, &options).await,
             Self::Receipt(submitted) => receipt(connection, &submitted).await,
-            Self::Send(signed) => {
-                let submitted = signed::send(connection, signed).await?;
-                // The result is one member's word until its proof has been verified.
-                let receipt = receipt(connection, &submitted).await?;
-                Ok(Value::Map(Done::of(submitted)?.into_fields(receipt)))
-            }
-            Self::Sign(operation) => {
-                let key = own_key(connection)?;
-                Ok(signed::sign(connection, key, operation).await?.into())
-            }
             Self::DryRun(transaction) => dry_run(connection, transaction).await,
             Self::AnnounceReadingKey => Ok(connection.entries.keyring()?.announce().await?.into()),
             Self::TrustSpace(prefix) => {
@@ -52,9 +41,13 @@ impl Write {
     }
 }
 
-fn own_key(connection: &Connection) -> Result<&SecretKey, Error> {
-    let missing = || Error::invalid("this client has no key, so it can only read");
-    connection.key.as_ref().ok_or_else(missing)
+fn require_key(connection: &Connection) -> Result<(), Error> {
+    if connection.key.is_none() {
+        return Err(Error::invalid(
+            "this client has no key, so it can only read",
+        ));
+    }
+    Ok(())
 }
 
 async fn execute(
@@ -62,7 +55,7 @@ async fn execute(
     action: Action,
     options: &Options,
 ) -> Result<Value, Error> {
-    own_key(connection)?;
+    require_key(connection)?;
     let is_proposal = matches!(action, Action::Propose(_));
     let is_acceptance = matches!(action, Action::Accept { .. });
     let done = perform(connection, action, options).await?;
@@ -219,7 +212,7 @@ fn with_new_readers(entries: &Entries, submitted: Submitted) -> Result<Done, Err
 }
 
 async fn dry_run(connection: &Connection, transaction: Transaction) -> Result<Value, Error> {
-    own_key(connection)?;
+    require_key(connection)?;
     let keys = Vec::from_iter(transaction.changes.iter().map(|(key, _)| key.clone()));
     let operation = encode(&Operation::Transact(transaction))?;
     let tried = connection.entries.dry_run(operation.clone()).await?;

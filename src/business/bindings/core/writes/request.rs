@@ -24,8 +24,6 @@ const PROPOSAL_SECONDS: u32 = 7 * 86_400;
 pub(crate) enum Write {
     Execute(Action, Options),
     Receipt(Arc<Submitted>),
-    Sign(Bytes),
-    Send(Bytes),
     DryRun(Transaction),
     AnnounceReadingKey,
     TrustSpace(Bytes),
@@ -71,8 +69,6 @@ impl Write {
                 let submitted = given.required::<Handle>("transaction")?.get();
                 Self::Receipt(submitted.ok_or_else(|| Error::invalid("expected a transaction"))?)
             }
-            "sign" => Self::Sign(given.required("operation")?),
-            "send" => Self::Send(given.required("signed")?),
             "dry_run" => Self::DryRun(given.transaction()?),
             "announce_reading_key" => Self::AnnounceReadingKey,
             "trust_space" => Self::TrustSpace(given.required("prefix")?),
