@@ -52,7 +52,8 @@ async fn every_route_that_reads_the_state_needs_a_quorum_or_a_request_for_an_old
         }
 
         let item = &document["paths"][name];
-        let is_post = item.get("post").is_some();
+        // Only the download of a forgettable value reads the state.
+        let is_post = item.get("post").is_some() && name != "/v1/forgettable";
         let operation = &item[if is_post { "post" } else { "get" }];
         let path = format!("{}?{}", filled(name), required_parameters(operation));
         let ask = async |more: &str| {
