@@ -303,10 +303,13 @@ export interface LedgerEvent {
   client: string;
   clientSequence: bigint;
   signer: string | null;
-  /** The operation in the application's JSON, for example `{put: {key, value}}`. */
+  /**
+   * The operation as members show it, for example `{put: {key, value}}`. Some are only in hex, such
+   * as the steps of an agreement, so use `changes` to follow every write.
+   */
   operation: any;
   result: { code: number; code_name: string; value: string; encoding: string };
-  /** What it did to an agreement. If it executed one, `operation` is the agreed `{transact}`. */
+  /** What it did to an agreement. */
   agreement?: {
     id: string;
     step: "proposed" | "accepted" | "executed" | "rejected";

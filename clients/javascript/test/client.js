@@ -60,6 +60,11 @@ test("a write and a rejection have proofs that the program accepts", async () =>
 
   const done = await client.transact(putting("a", "2"));
   assert.equal(client.verifier.check(done.proof).sequence, done.sequence);
+  for await (const { operation, result } of client.events({ from: done.sequence })) {
+    assert.deepEqual(operation.transact.do, [{ put: { key: "a", value: "2" } }]);
+    assert.equal(result.code, 0);
+    break;
+  }
   assert.equal(text((await client.record("a", { at: written.height })).entry.value), "1");
   assert.equal((await client.record("never")).entry, null);
 
@@ -251,7 +256,7 @@ test("an agreement shows its terms, and executes with its last acceptance", asyn
   assert.deepEqual(transaction.do, [{ key: bytes("orders/1"), value: bytes("{}") }]);
 
   for await (const event of bank.events({ from: proposed.sequence, party: "bob" })) {
-    assert.deepEqual(event.operation.propose.parties, ["bob"]);
+    assert.deepEqual([event.agreement.step, event.agreement.title], ["proposed", "Gears"]);
     assert.equal((await bank.agreements.accept(event.agreement.id)).isExecuted, true);
     break;
   }

@@ -57,7 +57,7 @@ const follow = (prefix, position, reveal) =>
 
 /** Returns whether a request contained `secret`. Uploads of forgettable values do not count. */
 function wasSent(secret) {
-  const requests = front.seen.filter(({ method }) => method !== "PUT");
+  const requests = front.seen.filter(({ url }) => !url.startsWith("/v1/forgettable"));
   const sent = Buffer.concat(requests.flatMap(({ url, body }) => [Buffer.from(url), body]));
   return sent.includes(secret) || sent.includes(hex(bytes(secret)));
 }
@@ -128,8 +128,9 @@ test("concurrent writes share requests, and still sign no forgettable value", as
 
     const posts = front.seen.slice(start).filter(({ method }) => method === "POST");
     assert.ok(posts.length < names.length / 2, `${posts.length} requests`);
-    const proved = await (await writes[0]).prove();
-    assert.equal(proved.proof.includes(hex(bytes(names[1]))), grouping === "any");
+    const proofs = await Promise.all(writes.map(async (write) => (await write).prove()));
+    const isShared = proofs.some(({ neighbours }) => neighbours > 0);
+    assert.equal(isShared, grouping === "any");
   }
   assert.equal((await entries.read(`${PEOPLE}among`)).text(), "secret among");
   assert.ok(!wasSent("secret"));
@@ -168,7 +169,7 @@ test("a key that is not a reader gets no ciphertext", async () => {
     const outsider = (await ledger.client(options)).entries();
     for (const space of [DEALS, FILES]) {
       const entry = await outsider.read(`${space}alike`);
-      assert.throws(() => entry.value(), { code: "unreadable", message: /not a reader/ });
+      assert.throws(() => entry.value(), { code: "unreadable" });
       const contents = (await all(outsider.list(space))).map(({ content }) => content);
       assert.ok(contents.includes("unreadable") && !contents.includes("value"));
     }

@@ -6,8 +6,8 @@ import { join as joinPath } from "node:path";
 import { after, before, test } from "node:test";
 
 import * as answers from "../answers.js";
-import { bytes, hex, join, Reader, text, unhex } from "../bytes.js";
-import { blake3 } from "../hashes.js";
+import { bytes, hex, join, part, Reader, text, unhex } from "../bytes.js";
+import { blake3, hash } from "../hashes.js";
 import { ProofError, Verifier } from "../index.js";
 import { pathOf, rangeOf, readQuery, writeQuery } from "../queries.js";
 import { NestedNodes } from "../rows.js";
@@ -27,7 +27,7 @@ async function fetched(path) {
 before(async () => {
   ledger = await Ledger.start("--names", "alice", "--members", "1");
   maker = await ledger.named(0, "maker");
-  await maker.createSpace("a/", { writers: ["everybody"], rules: { stays: "new != null" } });
+  await maker.createSpace("a/", { writers: ["everybody"], rules: { named: 'key != "a/none"' } });
   await maker.createSpace(DEALS, { writers: ["alice"], readers: [] });
   await maker.put(`${DEALS}1`, "price");
   await maker.putMany(Array.from({ length: 40 }, (_, i) => [`a/l/${i}`, "value"]));
@@ -65,7 +65,10 @@ test("no changed byte of a page passes", async () => {
 test("a state does not answer a query about a later height", async () => {
   const query = { name: "record", key: bytes("a/l/1"), at: null };
   const { height } = (await fetched(pathOf(query))).certified;
-  const asked = (height) => hex(writeQuery({ ...query, at: { height } }));
+  const asked = (height) => {
+    const encoded = writeQuery({ ...query, at: { height } });
+    return hex(hash("map", [7], encoded)) + hex(part(encoded));
+  };
 
   const { proof } = await fetched(pathOf({ ...query, at: { height } }));
   const ahead = proof.replace(asked(height), asked(height + 1000));

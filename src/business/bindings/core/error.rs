@@ -148,7 +148,8 @@ impl From<ClientError> for Error {
             ClientError::Conflict => ("refused", "conflict"),
             ClientError::Unproved { .. } | ClientError::Malformed { .. } => ("proof", "unproved"),
             ClientError::OtherChain { .. } => ("proof", "other_ledger"),
-            ClientError::TooLong { .. } => ("invalid", "invalid"),
+            ClientError::TooLong { bytes: 0, .. } => ("invalid", "invalid"),
+            ClientError::TooLong { .. } => ("refused", "too_large"),
         };
         Self::new(kind, code, &message)
     }
