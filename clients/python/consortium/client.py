@@ -84,11 +84,14 @@ class Client(Blocking[AsyncClient]):
         return Entries(self._inner.entries())
 
     def list(self, prefix: Text = "", at: Moment | None = None) -> Listing[Entry]:
-        """Like `entries().list`, but with a proof, and it raises `Refused` at a closed prefix."""
+        """Like `entries().list`, but with a proof, and with the digests of forgettable values.
+
+        It raises `Refused` at a closed prefix.
+        """
         return Listing(self._inner.list(prefix, at))
 
     def history(self, key: Text) -> Listing[Entry]:
-        """Like `entries().history`, but with a proof."""
+        """Like `entries().history`, but with a proof, and the digests of forgettable values."""
         return Listing(self._inner.history(key))
 
     def changes(

@@ -147,7 +147,8 @@ def version_of(found: Fields) -> records.Entry:
     """Returns an entry in the form that the verifier gives to the items of a page."""
     content: str = found["content"]
     if content == "closed":
-        raise exception(found["error"] | {"kind": "refused"})
+        message = f"the keys under {found['key']!r} are closed, and `entries().list` skips them"
+        raise exception({"kind": "refused", "code": "closed", "message": message})
 
     state = {"value": "present", "absent": "deleted"}.get(content, content)
     if content == "unreadable" and found["version"] is None:

@@ -30,7 +30,7 @@ def restore(kind: type[Error], args: tuple[object, ...]) -> Error:
 
 
 class InvalidArgument(Error, ValueError):
-    """An argument is invalid, such as a value that is too long, so nothing was sent."""
+    """An argument is invalid, such as an empty key, so nothing was sent."""
 
 
 class ProofError(Error):

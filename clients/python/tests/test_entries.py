@@ -89,8 +89,8 @@ class Entries(Ledger):
         cases = [
             ("mixed/n1", "1", "done"),
             ("mixed/once", "second", "fixed"),
-            ("mixed/n" + "k" * 2000, "1", "invalid"),
-            ("mixed/n3", "v" * 200_000, "invalid"),
+            ("mixed/n" + "k" * 2000, "1", "too_large"),
+            ("mixed/n3", "v" * 200_000, "too_large"),
             ("mixed/people1", "Ann", "done"),
             ("mixed/People1", "Ann", "undeclared"),
             ("_private/alice/mixed/1", "Ann", "done"),
@@ -115,6 +115,8 @@ class Entries(Ledger):
         self.assertNotIn(b"Ada".hex(), first.proof["group"]["bytes"])
         self.assertEqual(reader.read("staff/1").value(), b"Grace")
         self.assertEqual(reader.at(first.height or 0).read("staff/1").value(), b"\xff\0Ada")
+        [listed] = self.alice.list("staff/")
+        self.assertRegex(listed.value or b"", b"^forgettable:")
         self.alice.forget("staff/1")
         self.assertRaises(Forgotten, reader.read("staff/1").value)
         self.assertIsNone(reader.read("staff/2").value())

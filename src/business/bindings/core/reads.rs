@@ -6,8 +6,10 @@ use consortium_client::api::ProblemCode;
 use consortium_client::application::records::{Agreement, LIMIT, LIMIT_MAX, Moment, Query, Range};
 use consortium_client::confidential::is_private;
 use consortium_client::crypto::Digest;
-use consortium_client::entries::{self, Content, Entries, Listing, QueryOptions, Unreadable};
-use consortium_client::{Bytes, Neighbours};
+use consortium_client::entries::{
+    self, Content, Entries, Entry, Listing, QueryOptions, Unreadable,
+};
+use consortium_client::{Bytes, Neighbours, Page};
 use consortium_engine_client::unstable::may_have_confidential_spaces;
 
 use crate::arguments::Arguments;
@@ -88,12 +90,12 @@ impl Read {
     pub(crate) async fn run(self, connection: &Connection) -> Result<Value, Error> {
         match self {
             Self::Genesis => Ok(map! { "genesis": connection.genesis.to_json() }),
-            Self::Entries(view, key, read) => read.run(&view.of(&connection.entries), &key).await,
+            Self::Entries(view, key, read) => {
+                read.run(&view.of(&connection.entries), &key, view.at).await
+            }
             Self::Get(key) => get(connection, &key).await,
             Self::Query(query) => {
-                let mut options = QueryOptions::default();
-                options.keeps_digests = true;
-                let listing = connection.entries.query(query, options).await?;
+                let listing = keeping_digests(&connection.entries, query).await?;
                 Pages::new(listing, true).next_proof().await
             }
             Self::NextPage(pages) => pages.next_proof().await,
@@ -152,7 +154,7 @@ impl View {
 }
 
 impl EntryRead {
-    async fn run(self, entries: &Entries, key: &Bytes) -> Result<Value, Error> {
+    async fn run(self, entries: &Entries, key: &Bytes, at: Option<Moment>) -> Result<Value, Error> {
         match self {
             Self::Entry => Ok(results::entry(&entries.read(key).await?)),
             Self::Totals => {
@@ -171,10 +173,55 @@ impl EntryRead {
             Self::Disclosure { version } => {
                 Ok(map! { "file": entries.disclose(key, version).await?.to_json() })
             }
-            Self::List { with_proofs } => Ok(listed(entries.list(key).await?, with_proofs)),
-            Self::History { with_proofs } => Ok(listed(entries.history(key).await?, with_proofs)),
+            Self::List { with_proofs: false } => Ok(listed(entries.list(key).await?, false)),
+            Self::History { with_proofs: false } => Ok(listed(entries.history(key).await?, false)),
+            Self::List { with_proofs: true } => {
+                let query = Query::List(Range::of(key.clone()), at);
+                Ok(listed(keeping_digests(entries, query).await?, true))
+            }
+            Self::History { with_proofs: true } => {
+                let mut from = None;
+                if at.is_some() {
+                    let then = entries.withholding().read(key).await?;
+                    from = Some(then.version.unwrap_or(0));
+                }
+
+                let query = Query::History {
+                    key: key.clone(),
+                    from,
+                    limit: LIMIT,
+                };
+                Ok(listed(keeping_digests(entries, query).await?, true))
+            }
         }
     }
+}
+
+/// Runs `query` without fetching forgettable values. Programs keep copies of such pages beside the
+/// feed of changes, and `forget` could not reach a plain value there.
+async fn keeping_digests(entries: &Entries, query: Query) -> Result<Listing, Error> {
+    let mut options = QueryOptions::default();
+    options.keeps_digests = true;
+    Ok(entries.query(query, options).await?)
+}
+
+/// Returns `entry` with the salted digest that `page` has for it, if its value is withheld.
+fn with_digest(entry: &Entry, page: &Page) -> Entry {
+    let mut entry = entry.clone();
+    if entry.content != Content::Withheld {
+        return entry;
+    }
+
+    for item in &page.answer.entries {
+        if let Some(version) = &item.version
+            && item.key == entry.key
+            && Some(version.number) == entry.version
+            && let Some(digest) = &version.value
+        {
+            entry.content = Content::Value(digest.clone());
+        }
+    }
+    entry
 }
 
 fn listed(listing: Listing, with_proofs: bool) -> Value {
@@ -271,7 +318,13 @@ impl Pages {
     /// Returns the next page of entries, or null after the last one.
     pub(crate) async fn next(&self) -> Result<Value, Error> {
         self.advance(&|listing| {
-            let entries = listing.page_entries().iter().map(results::entry);
+            let entries = listing.page_entries().iter().map(|entry| {
+                if self.with_proofs {
+                    results::entry(&with_digest(entry, listing.page()))
+                } else {
+                    results::entry(entry)
+                }
+            });
             let proof = self.with_proofs.then(|| listing.page().proof.to_json());
             map! { "entries": Value::from_iter(entries), "proof": proof }
         })

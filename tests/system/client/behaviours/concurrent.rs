@@ -76,8 +76,7 @@ fn a_rejected_put_does_not_fail_its_neighbours(scene: &mut Scene<'_>) {
 }
 
 fn the_proof_of_a_put_does_not_show_its_neighbours(scene: &mut Scene<'_>) {
-    // The Rust client signs concurrent calls together, as its documentation says.
-    if scene.is_command_line() || scene.name == "rust" {
+    if scene.is_command_line() {
         return;
     }
     let (keys, first) = (keys(scene, "apart", 3), scene.settle());
@@ -135,8 +134,7 @@ fn only_the_puts_that_a_member_had_no_room_for_are_sent_again(scene: &mut Scene<
     /// The member takes only the first puts of a bundle. A client that repeated those would never
     /// get further.
     const ROOM: usize = 12;
-    // The Rust client sends groups, which a member accepts whole or not at all.
-    if scene.is_command_line() || scene.name == "rust" {
+    if scene.is_command_line() {
         return;
     }
     let refusals = Arc::new(AtomicUsize::new(0));
@@ -147,7 +145,12 @@ fn only_the_puts_that_a_member_had_no_room_for_are_sent_again(scene: &mut Scene<
         counted.fetch_add(refused.len(), Ordering::Relaxed);
         let mut response = submit_together(&real, &[accepted.concat()]).remove(0);
         let entries = response["transactions"].as_array_mut().expect("a list");
-        entries.resize(groups.len(), json!({ "error": overload(429, "busy") }));
+        entries.extend(refused.iter().map(|group| {
+            // The sequence number follows the key, the length and the number of transactions.
+            let sequence = u64::from_le_bytes(group[48..56].try_into().expect("eight bytes"));
+            let client = hex::encode(&group[..32]);
+            json!({ "client": client, "sequence": sequence, "error": overload(429, "busy") })
+        }));
         Handling::Respond(response)
     };
     let member = Liar::intercepting(&scene.members[0], accept_some);

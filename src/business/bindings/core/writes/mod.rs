@@ -7,7 +7,7 @@ use consortium_client::application::records::unstable::Rejection;
 use consortium_client::application::records::{Operation, Transaction};
 use consortium_client::crypto::Digest;
 use consortium_client::entries::{self, Entries, PendingWrite, Written};
-use consortium_client::{Bytes, Shown, failed_key_of};
+use consortium_client::{Bytes, Shown, failed_key_of, printable};
 
 pub(crate) use self::request::Write;
 use self::request::{Action, Options};
@@ -150,18 +150,32 @@ async fn transact(
     transaction: Transaction,
     id: Option<&str>,
 ) -> Result<Done, Error> {
-    let error = match with_id(entries.transact(transaction.clone()), id).await {
-        Ok(written) => return Ok(written.into()),
-        Err(error) => error,
-    };
+    match with_id(entries.transact(transaction.clone()), id).await {
+        Ok(written) => Ok(written.into()),
+        Err(error) => Err(naming_key(connection, &Operation::Transact(transaction), error).await),
+    }
+}
 
+/// Converts `error`, and adds the key at which the ledger has rejected `operation`, if it has.
+async fn naming_key(
+    connection: &Connection,
+    operation: &Operation,
+    error: entries::Error,
+) -> Error {
     let mut key = None;
-    if let entries::Error::Rejected { submitted, .. } = &error {
-        let operation = encode(&Operation::Transact(transaction))?;
+    if let entries::Error::Rejected { submitted, .. } = &error
+        && let Ok(operation) = encode(operation)
+    {
         key = connection.client.failed_key(&operation, submitted).await;
     }
-    let details = key.map(|key| fields! { "key": key });
-    Err(Error::from(error).with(details.unwrap_or_default()))
+
+    let mut error = Error::from(error);
+    let Some(key) = key else {
+        return error;
+    };
+    let shown = printable(&String::from_utf8_lossy(&key));
+    error.message += &format!(", at the key \"{shown}\"");
+    error.with(fields! { "key": key })
 }
 
 /// Signs `operation` as it is, unless that would publish a secret.
@@ -201,7 +215,16 @@ async fn accept(
              accept it with accept_update or acceptUpdate",
         ));
     }
-    Ok(entries.accept(agreement).await?.into())
+
+    match entries.accept(agreement).await {
+        Ok(written) => Ok(written.into()),
+        // The transaction of an update is only a placeholder, which has none of its keys.
+        Err(error) if agreement.update.is_some() => Err(error.into()),
+        Err(error) => {
+            let operation = Operation::Accept(id, agreement.transaction.clone());
+            Err(naming_key(connection, &operation, error).await)
+        }
+    }
 }
 
 /// Makes later reads see the readers that `submitted` has set.
