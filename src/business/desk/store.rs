@@ -37,6 +37,8 @@ const CACHE_BYTES: usize = 16 << 20;
 /// How many expired items a commit removes, besides one for each of its changes.
 const SWEPT_ITEMS: usize = 64;
 const SALT_BYTES: usize = 24;
+/// A write needs three salts, so drawing each alone would be a fifth of its system calls.
+const SALTS_AT_ONCE: usize = 64;
 /// The members accept a block whose time is up to ten minutes ahead of their own clocks.
 const CLOCK_ERROR_MAX_S: u64 = 15 * 60;
 
@@ -80,6 +82,7 @@ pub(crate) struct Store {
     database: Arc<Database>,
     edits: mpsc::Sender<Edit>,
     secret: hmac::Key,
+    unused_salts: Mutex<Vec<[u8; SALT_BYTES]>>,
     has_failed: Arc<AtomicBool>,
     /// The time of the newest verified block, in seconds since the Unix epoch.
     ledger_time_s: Arc<AtomicU64>,
@@ -108,6 +111,7 @@ impl Store {
             database,
             edits,
             secret: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
+            unused_salts: Mutex::default(),
             has_failed,
             ledger_time_s,
             new_block: Mutex::new(None),
@@ -231,7 +235,7 @@ impl Store {
     /// Encrypts `value`, so that [`Store::decode`] returns it for the same `key` during `lifetime`.
     pub(crate) fn encode(&self, key: &[u8], value: &impl Serialize, lifetime: Duration) -> Vec<u8> {
         let expiry = (now_s() + lifetime.as_secs()).to_be_bytes();
-        let salt: [u8; SALT_BYTES] = random();
+        let salt = self.new_salt();
 
         let mut body = serde_json::to_vec(value).expect("an item should serialize to JSON");
         let (cipher, nonce) = self.cipher(&salt);
@@ -259,6 +263,16 @@ impl Store {
             serde_json::from_slice(cipher.open_in_place(nonce, context, &mut body).ok()?).ok()
         };
         open().map_or(Found::Unreadable, Found::Value)
+    }
+
+    fn new_salt(&self) -> [u8; SALT_BYTES] {
+        let locked = self.unused_salts.lock();
+        let mut salts = locked.unwrap_or_else(PoisonError::into_inner);
+        if salts.is_empty() {
+            let bytes: [u8; SALTS_AT_ONCE * SALT_BYTES] = random();
+            salts.extend_from_slice(bytes.as_chunks::<SALT_BYTES>().0);
+        }
+        salts.pop().expect("the salts have just been refilled")
     }
 
     /// Derives a key for one value, so that no number of values can make a nonce repeat.

@@ -200,7 +200,7 @@ impl Desk {
             }
         });
         let item = self.log.item(ticket.note_key(), &note, RETENTION);
-        self.log.save(vec![item]).await?;
+        self.log.save_with_others(item).await?;
 
         if outcome.is_ok() {
             self.discard_signed(id);

@@ -11,7 +11,7 @@
 //! Invariants:
 //! - A file is deleted only after the store has its items. Enforced by `move_to_store`. Tested by
 //!   `saved_items_survive_a_crash_at_every_step`.
-//! - Items become durable in the order in which they were added. Enforced by `submit`.
+//! - Items become durable in the order in which they were added. Enforced by `flush`.
 //! - A running desk keeps no file for much longer than [`MOVE_INTERVAL`], so no item outlasts its
 //!   lifetime here. Enforced by `keep_moving`.
 
@@ -28,6 +28,7 @@ use consortium_storage::{Reading, Record, StoreId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use crate::problem::{Code, Problem};
@@ -52,9 +53,16 @@ pub(crate) struct WriteLog {
     // This is dropped first, because the store's lock protects the log's files too.
     commits: GroupCommit,
     store: Arc<Store>,
-    /// The items that the next sync must include.
-    deferred: Mutex<Vec<Item>>,
+    pending: Mutex<Pending>,
     shared: Arc<Shared>,
+}
+
+/// The next batch for the log.
+#[derive(Default)]
+struct Pending {
+    items: Vec<Item>,
+    /// The callers that wait until it is durable.
+    waiters: Vec<oneshot::Sender<Result<(), String>>>,
 }
 
 /// The state that the log's thread shares with the requests.
@@ -118,7 +126,7 @@ impl WriteLog {
         Ok(Self {
             commits: commits.map_err(io::Error::other)?,
             store: Arc::clone(store),
-            deferred: Mutex::default(),
+            pending: Mutex::default(),
             shared: Arc::new(Shared {
                 recent: Mutex::new(recent),
                 has_new_file: Notify::new(),
@@ -160,21 +168,26 @@ impl WriteLog {
         recent.items.insert(item.0, item.1.clone());
         drop(recent);
 
-        let mut deferred = lock(&self.deferred);
-        deferred.push(item);
-        let is_full = deferred.len() >= DEFERRED_ITEMS_MAX;
-        drop(deferred);
-
-        if is_full {
-            drop(self.submit(Vec::new()));
+        let mut pending = lock(&self.pending);
+        pending.items.push(item);
+        if pending.items.len() >= DEFERRED_ITEMS_MAX {
+            self.flush(&mut pending);
         }
         Ok(())
     }
 
     /// Adds `items`, and waits until they and all earlier ones are durable.
     pub(crate) async fn save(&self, items: Vec<Item>) -> Result<(), Problem> {
-        let saved = self.submit(items).await.map_err(|_| stopped())?;
-        saved.map_err(Problem::internal)
+        let outcome = self.enqueue(items);
+        self.wait_for(outcome).await
+    }
+
+    /// Like [`WriteLog::save`], but first lets the other tasks run that are ready. The writes of a
+    /// batch get their results together, and their outcomes then share one sync.
+    pub(crate) async fn save_with_others(&self, item: Item) -> Result<(), Problem> {
+        let outcome = self.enqueue(vec![item]);
+        yield_now().await;
+        self.wait_for(outcome).await
     }
 
     /// Spares the store an item that is no longer needed. It may still be found later.
@@ -182,24 +195,46 @@ impl WriteLog {
         self.shared.recent().items.remove(key);
     }
 
-    fn submit(&self, items: Vec<Item>) -> oneshot::Receiver<Result<(), String>> {
-        // The lock is held until the batch is queued, so that no later one can overtake it.
-        let mut deferred = lock(&self.deferred);
-        let mut batch = mem::take(&mut *deferred);
-        batch.extend(items);
+    fn enqueue(&self, items: Vec<Item>) -> oneshot::Receiver<Result<(), String>> {
+        let (done, outcome) = oneshot::channel();
+        let mut pending = lock(&self.pending);
+        pending.items.extend(items);
+        pending.waiters.push(done);
+        outcome
+    }
 
+    /// Writes the pending batch unless another caller has done so, and returns its `outcome`.
+    async fn wait_for(
+        &self,
+        outcome: oneshot::Receiver<Result<(), String>>,
+    ) -> Result<(), Problem> {
+        {
+            let mut pending = lock(&self.pending);
+            if !pending.waiters.is_empty() {
+                self.flush(&mut pending);
+            }
+        }
+
+        let saved = outcome.await.map_err(|_| stopped())?;
+        saved.map_err(Problem::internal)
+    }
+
+    /// Hands the batch to the log. Its caller holds the lock, so no later one can overtake it.
+    fn flush(&self, pending: &mut Pending) {
+        let Pending { items, waiters } = mem::take(pending);
         let mut records = Vec::new();
-        for (key, value) in &batch {
+        for (key, value) in &items {
             let payload = [&key[..], value.as_deref().unwrap_or_default()].concat();
             records.push((ITEM, Bytes::from(payload)));
         }
 
-        let (done, outcome) = oneshot::channel();
         let shared = Arc::clone(&self.shared);
         self.commits.submit(records, move |written| {
-            done.send(shared.on_written(batch, written)).ok();
+            let outcome = shared.on_written(items, written);
+            for waiter in waiters {
+                waiter.send(outcome.clone()).ok();
+            }
         });
-        outcome
     }
 
     pub(crate) async fn keep_moving(&self) -> ! {
@@ -308,6 +343,7 @@ mod tests {
     use std::path::PathBuf;
 
     use consortium_crypto::SecretKey;
+    use futures_util::future::try_join_all;
     use tempfile::TempDir;
 
     use super::*;
@@ -406,7 +442,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_batch_with_its_notes_takes_one_sync_and_no_commit_of_the_store() {
+    async fn a_batch_takes_one_sync_before_it_is_sent_and_one_for_its_outcomes() {
         let desk = Fixture::new().await;
         let counts = desk.log.commits.counts();
         let syncs_before = counts.syncs();
@@ -416,8 +452,12 @@ mod tests {
         }
         let signed = (32..64).map(|number| desk.item(number, "signed"));
         desk.log.save(signed.collect()).await.unwrap();
-
         assert_eq!(counts.syncs() - syncs_before, 1);
+
+        let outcomes = (0..16).map(|number| desk.item(number, "outcome"));
+        let saves = outcomes.map(|item| desk.log.save_with_others(item));
+        try_join_all(saves).await.unwrap();
+        assert_eq!(counts.syncs() - syncs_before, 2);
         assert_eq!(desk.log.store.read(&key(0)).unwrap(), None);
     }
 
