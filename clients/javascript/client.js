@@ -166,7 +166,10 @@ function changeOf({ timeUs, title, ...change }) {
 /** @param {any} event */
 function eventOf(event) {
   const { code, codeName, value } = event.result;
-  const shown = text(value) === null ? { value: hex(value), encoding: "hex" } : { value: text(value), encoding: "utf8" };
+  const shown =
+    text(value) === null
+      ? { value: hex(value), encoding: "hex" }
+      : { value: text(value), encoding: "utf8" };
   return {
     ...event,
     clientSequence: BigInt(event.clientSequence),

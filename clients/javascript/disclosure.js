@@ -42,13 +42,7 @@ const OVERHEAD_BYTES = HEADER_BYTES + 16;
 export class ConfidentialError extends Error {
   name = "ConfidentialError";
 
-  /**
-   * @param {"reading_key" | "grant_unreadable" | "grant_mismatch" | "not_envelope" | "other_epoch"
-   *   | "envelope_unreadable" | "disclosure" | "plain_value" | "no_space" | "not_reader"
-   *   | "no_grant" | "unknown_name" | "no_reading_key" | "revoked_reader" | "changed"
-   *   | "hidden_name" | "forgotten" | "undelivered"} code
-   * @param {string} message
-   */
+  /** @param {string} code The manual lists the codes. @param {string} message */
   constructor(code, message) {
     super(printable(message));
     this.code = code;

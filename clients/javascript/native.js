@@ -126,9 +126,9 @@ export function withPosition(iterator, get) {
 export function errorOf(failure) {
   const { kind, code, message } = failure;
   const help = failure.help ?? "";
-  if (kind === "invalid" || kind === "file") return new TypeError(message);
+  if (kind === "invalid" || kind === "file") return Object.assign(new TypeError(message), { code });
   if (kind === "proof") return new ProofError(message);
-  if (kind === "confidential") return new ConfidentialError(/** @type {any} */ (code), message);
+  if (kind === "confidential") return new ConfidentialError(code, message);
   if (kind === "not_current") return new NotCurrent(message, failure.height ?? null);
   if (kind === "access") return new AccessError(code, message, help);
 

@@ -18,6 +18,7 @@ import {
 } from "../../clients/javascript/test/support.js";
 import { verifyRecordFile } from "../../src/business/verifier/record-file.js";
 import { assertAccessible } from "./accessibility.mjs";
+import { writeUnchecked } from "./dishonest.mjs";
 import { Browser } from "./driver.mjs";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
@@ -333,9 +334,6 @@ test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS,
   ledger = await Ledger.start("--names", "mason,sparks,harbour,volt");
   write("rulebook.toml", source("examples/construction/rulebook.toml"));
   for (const { name } of ledger.members) await run(`rulebook propose rulebook.toml --as ${name}`);
-  const cheat = await ledger.named(0, "cheat");
-  await cheat.confidential.announce();
-  await run("client readers --add cheat --as mason");
 
   const items = [{ ref: "1", description: "Cable", quantity: 500, unit: "m", rate: 20 }];
   const order = { number: "E1", title: "Wiring", payer: "mason", payee: "sparks", items };
@@ -352,14 +350,13 @@ test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS,
 
   // A client without its checks certifies more than the order, and retains a penny too much.
   await run('submit --as sparks put applications/ {"order":"E1","gross":11000}');
-  const earlier = JSON.parse(text((await cheat.get("certificates/E1/2")).value));
+  const earlier = JSON.parse(text((await (await ledger.client()).get("certificates/E1/2")).value));
   const id = "0".repeat(32);
   const references = { "payee,payer": `mason/mason,sparks/${id}` };
   const record = { ...earlier, application: "E1/3", number: 3, _private: references };
   const figures = { gross: 11000, increase: 2000, retention: 60.01, net_due: 1939.99 };
   const part = `_private/mason/_fields/lasting/mason,sparks/certificates/E1/3/${id}`;
-  await cheat.put(part, JSON.stringify(figures));
-  await ledger.post({ put: { key: "certificates/E1/3", value: JSON.stringify(record) } });
+  await writeUnchecked(ledger, { "certificates/E1/3": record, [part]: figures });
 
   await run("disclose certificates/E1/2 --as sparks --proof alone.proof");
 

@@ -7,7 +7,7 @@ import { Client, ConfidentialError, Key, LedgerError, ProofError, text, unhex } 
 import { printable, Reload, Verifier } from "../index.js";
 import { connect, pinFiles } from "../node.js";
 
-const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError, TypeError];
+const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError];
 const genesis = readFileSync(process.argv[2]);
 let client;
 
@@ -19,6 +19,8 @@ function transaction(call) {
 }
 
 function kindOf(error) {
+  // A `TypeError` of the native part has a code, and one from a mistake in this file has none.
+  if (error instanceof TypeError && ["invalid", "file"].includes(error.code)) return "failed";
   if (!EXPECTED_ERRORS.some((kind) => error instanceof kind)) throw error;
   return error instanceof ProofError ? "unproved" : error.prove ? "rejected" : "failed";
 }
