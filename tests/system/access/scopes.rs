@@ -67,11 +67,14 @@ fn a_dry_run_needs_the_keys_that_its_rules_read(place: &Place, billing: &mut Cal
 
 fn agreements_stay_within_the_prefixes(place: &Place, billing: &mut Caller) {
     let put = |key| json!({"put": {"key": key, "value": "1"}});
+    let absent = |key| json!({"absent": {"key": key}});
+
+    // With a condition for every key, the agreements have exactly these terms.
     let transactions = [
-        json!({"do": [put("b/hidden")]}),
-        json!({"do": [put("a/6"), put("b/hidden")]}),
-        json!({"if": [{"absent": {"key": "b/hidden/no"}}], "do": [put("a/6")]}),
-        json!({"do": [put("a/visible")]}),
+        json!({"if": [absent("b/hidden/1")], "do": [put("b/hidden/1")]}),
+        json!({"if": [absent("a/6"), absent("b/hidden/2")], "do": [put("a/6"), put("b/hidden/2")]}),
+        json!({"if": [absent("b/hidden/no"), absent("a/6/2")], "do": [put("a/6/2")]}),
+        json!({"if": [absent("a/visible")], "do": [put("a/visible")]}),
     ];
     let ids = transactions.each_ref().map(|it| {
         let transact = json!({ "transact": it });

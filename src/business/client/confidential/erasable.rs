@@ -16,7 +16,7 @@ use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_engine_client::unstable::random_bytes;
 use consortium_records::{
     Agreement, ENVELOPE_SALT, FieldSpace, Operation, Query, digest_in, sealed_stand_in, stand_in,
-    with_size_class,
+    with_size_class, without_epoch,
 };
 
 use super::opener::Fetched;
@@ -263,6 +263,11 @@ impl Keyring {
     }
 
     async fn compare(&self, repeated: &Repeated) -> Result<(), ConfidentialError> {
+        // The earlier attempt had a lasting value in this place.
+        if digest_in(without_epoch(&repeated.stand_in)).is_none() {
+            return Err(ClientError::Conflict.into());
+        }
+
         let key = &repeated.stored_key;
         let opener = &self.0.opener;
         let fetched = match opener.fetch(key, &repeated.stand_in).await {
