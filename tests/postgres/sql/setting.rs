@@ -62,8 +62,10 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
     );
     let want = "a|executed|\nb|executed|\nc|rejected|unmet\nd|rejected|unmet\ne|rejected|invalid\n\
         f|executed|\ng|executed|\nh|executed|\ni|rejected|unmet\nj|rejected|invalid\n\
-        k|rejected|invalid";
+        k|executed|";
     assert_eq!(rig.settled(), want);
+    let erasable = rig.cli("get _private/bob/e/1 --as=bob");
+    assert_eq!(erasable.trim(), r#"{"z":1.10,"n":0,"secret":1}"#);
     let texts = "SELECT convert_from(raw, 'UTF8') FROM (TABLE ledger.s UNION TABLE ledger.t) every";
     let want = [
         r#"{"n":3,"secret":1}"#,
