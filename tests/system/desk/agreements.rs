@@ -221,7 +221,11 @@ async fn two_different_people_approve_what_they_saw() {
     let erp = alice.program("erp --write * --approve *");
     erp.write(&[pack("1"), pack("2")]).await.unwrap();
     let to = |holder| [set("packs", &["1"], json!({"holder": holder}))];
-    let id = erp.propose("bob", &to("bob")).await.unwrap()["id"].take();
+
+    // An expected value takes the place of the version, so this agreement outlasts other writes.
+    let mut hand_over = to("bob");
+    hand_over[0]["expected"] = json!({"serial": "1"});
+    let id = erp.propose("bob", &hand_over).await.unwrap()["id"].take();
 
     let program = bob.program("erp --approve *");
     assert_eq!(problem(program.decide(&id, "accept").await), "forbidden");
@@ -329,10 +333,9 @@ async fn two_different_people_approve_what_they_saw() {
     let before = director.get(&path).await.unwrap();
     assert_eq!(before["records_changed"], 0);
 
-    let mut same = set("packs", &["2"], json!({"holder": "alice"}));
-    same["version"] = 1.into();
-    let overtaken = erp.propose("bob", &[same.clone()]).await.unwrap()["id"].take();
-    erp.write(&[same]).await.unwrap();
+    let same = [set("packs", &["2"], json!({"holder": "alice"}))];
+    let overtaken = erp.propose("bob", &same).await.unwrap()["id"].take();
+    erp.write(&same).await.unwrap();
     let after = director.until(&path, "/records_changed", 1.into()).await;
     assert_eq!(after["approved_by"], json!([]));
     assert_eq!(after["lapsed_approvals"], json!(["Pharmacist"]));
@@ -340,6 +343,7 @@ async fn two_different_people_approve_what_they_saw() {
     let refused = director.post(&format!("{path}/accept"), &decision).await;
     assert_eq!(problem(refused), "changed");
 
+    // An agreement without a condition requires the version that its proposer saw.
     let path = format!("/v1/agreements/{}", text(&overtaken));
     let shown = director.get(&path).await.unwrap();
     assert!(
