@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 use super::queue::Job;
 use super::result_quorum::TransactionResult;
+use super::route::denied_too_late;
+use crate::connect::denial::is_denial;
 use crate::{ClientError, Shared};
 
 /// The bytes of a signed group that are not its transactions: a key, a length and a signature.
@@ -26,6 +28,7 @@ const BUNDLED_BYTES_MAX: usize =
     GROUP_FRAME_BYTES + GROUP_BYTES + TRANSACTION_BYTES + SHARED_SIGNATURE_BYTES_MAX;
 
 /// The signed transactions of one request.
+#[derive(Default)]
 pub(super) struct Bundle {
     /// One group, or several that each have one transaction.
     pub(super) groups: Vec<SignedGroup>,
@@ -78,28 +81,67 @@ impl Shared {
         wait: Wait,
         start: Instant,
     ) -> Vec<TransactionResult> {
-        let sequences = &bundle.sequences;
-        let id_expiries = &bundle.id_expiries;
-        let mut submission = self.bundle(bundle.groups, wait, start);
-        submission.id_expiry = id_expiries.iter().copied().max();
-
-        let results = self.send(&submission, sequences.clone()).await;
-        if submission.groups.len() == 1 {
+        let mut results = self.send_once(&bundle, wait, start).await;
+        if bundle.groups.len() == 1 {
             return results;
         }
 
-        // A refusal may concern the bundle, or another write in it. The same bytes execute only
-        // once.
-        let groups = &submission.groups;
+        // A member may have room for only a part of the bundle. The same bytes execute only once.
+        let mut sent_count = results.len();
+        loop {
+            let is_postponed =
+                |index: &usize| matches!(results[*index], Err(ClientError::TimedOut { .. }));
+            let rest = Vec::from_iter((0..results.len()).filter(is_postponed));
+            if rest.is_empty() || rest.len() == sent_count || self.time_left(start).is_zero() {
+                break;
+            }
+
+            sent_count = rest.len();
+            let again = self.send_once(&bundle.part(&rest), wait, start).await;
+            for (index, result) in rest.into_iter().zip(again) {
+                results[index] = match result {
+                    Err(ClientError::Refused { problem }) if is_denial(&problem) => {
+                        Err(denied_too_late(start.elapsed(), &problem))
+                    }
+                    result => result,
+                };
+            }
+        }
+
+        // A refusal may concern the bundle, or another write in it.
+        let bundle = &bundle;
         let settle = |(index, result): (usize, TransactionResult)| async move {
             if !matches!(result, Err(ClientError::Refused { .. })) {
                 return result;
             }
-            let mut alone = self.submission(groups[index].clone(), wait, start);
-            alone.id_expiry = id_expiries.get(index).copied();
-            let mut again = Box::pin(self.send(&alone, [sequences[index]])).await;
+            let mut again = self.send_once(&bundle.part(&[index]), wait, start).await;
             again.pop().unwrap_or(result)
         };
         join_all(results.into_iter().enumerate().map(settle)).await
+    }
+
+    #[crate::compiled_once]
+    async fn send_once(
+        &self,
+        bundle: &Bundle,
+        wait: Wait,
+        start: Instant,
+    ) -> Vec<TransactionResult> {
+        let mut submission = self.bundle(bundle.groups.clone(), wait, start);
+        submission.id_expiry = bundle.id_expiries.iter().copied().max();
+        self.send(&submission, bundle.sequences.clone()).await
+    }
+}
+
+impl Bundle {
+    /// Returns the transactions at `positions` of a bundle that has several groups.
+    fn part(&self, positions: &[usize]) -> Self {
+        let mut part = Self::default();
+        for position in positions.iter().copied() {
+            part.groups.push(self.groups[position].clone());
+            part.sequences.push(self.sequences[position]);
+            part.id_expiries.extend(self.id_expiries.get(position));
+        }
+        part
     }
 }

@@ -167,6 +167,18 @@ impl<'a> ResultQuorum<'a> {
         self.pending.iter().all(|pending| pending.outcome.is_some())
     }
 
+    /// Returns whether some transactions of a bundle have an outcome, and no member has accepted
+    /// any of the others.
+    pub(crate) fn is_partly_accepted(&self) -> bool {
+        let is_decided = |pending: &Pending| pending.outcome.is_some();
+        let is_untouched =
+            |pending: &Pending| pending.reports.is_empty() && pending.receivers.is_empty();
+        let mut all = self.pending.iter();
+        self.groups.len() > 1
+            && self.pending.iter().any(is_decided)
+            && all.all(|pending| is_decided(pending) || is_untouched(pending))
+    }
+
     /// Returns the sequence numbers of all submitted transactions if they have probably executed,
     /// and otherwise `None`. We assume that they have executed if each one is either settled or has
     /// a result from at least one member. We can then look up the transactions on other members,

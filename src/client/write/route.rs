@@ -114,7 +114,8 @@ struct MemberRequest {
     wait: Wait,
 }
 
-/// Sends `submission` until every transaction has an outcome or the timeout has passed.
+/// Sends `submission` until every transaction has an outcome or the timeout has passed. If a member
+/// takes only a part of a bundle, the rest times out early, so that it can be sent without that.
 pub(crate) async fn route(
     transport: &dyn Transport,
     stats: &MemberStats,
@@ -150,6 +151,10 @@ pub(crate) async fn route(
                 routing.on_response(member, asked, result);
                 if routing.result_quorum.is_settled() || routing.has_too_few_members() {
                     break;
+                }
+                if asks.is_empty() && routing.result_quorum.is_partly_accepted() {
+                    let postponed = timed_out(start.elapsed(), "a member had no room for it");
+                    return routing.result_quorum.into_results(&postponed);
                 }
                 retry_at = routing.next_round_at();
             }

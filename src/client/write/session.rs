@@ -251,11 +251,7 @@ async fn send_with_ids(shared: Arc<Shared>, request: RequestWithIds) -> Ended {
     };
 
     let mut jobs = Vec::new();
-    let mut bundle = Bundle {
-        groups: Vec::new(),
-        sequences: Vec::new(),
-        id_expiries: Vec::new(),
-    };
+    let mut bundle = Bundle::default();
     for (job, kept) in request.jobs.into_iter().zip(saved) {
         let is_own = kept.operation == Digest::of(Domain::Operation, &job.operation)
             && kept.group.client == shared.secret.public();
