@@ -1,7 +1,7 @@
 //! Writing, reading, following, handing over and erasing records through the Rust client.
 
 use consortium::application::records::{
-    Condition, FieldSet, Query, Range, Transaction, is_for_fields,
+    Condition, FieldSet, Proposal, Query, Range, Transaction, is_for_fields,
 };
 use consortium::client::entries::{Change, Hidden};
 use consortium::documents;
@@ -211,6 +211,16 @@ async fn a_handover_shows_only_what_it_states(alice: &Company, bob: &Company, ca
         set(json!({"total": 100})).await,
         "buyer decides who can read",
     );
+
+    // The version that the client adds to a proposal does not show that its caller knows them.
+    let total = FieldSet::new(["invoices/1"], r#"{"total":100}"#);
+    let parties = ["bob".parse().expect("a name")].into();
+    let proposal = Proposal::of_update(parties, 60, total.into());
+    assert_refused(
+        alice.entries.propose(proposal).with_id("unseen").await,
+        "buyer decides who can read",
+    );
+
     assert_refused(
         set(json!({"buyer": "carol", "total": 100})).await,
         "must also set terms, because carol will be able to read it",

@@ -116,6 +116,14 @@ impl Checked {
         }
     }
 
+    /// Returns the same check for `operation`, which is this one with conditions on its own keys.
+    pub(super) fn with_conditions(&self, operation: Bytes) -> Self {
+        Self {
+            operation,
+            ..self.clone()
+        }
+    }
+
     /// Returns whether it has values for a space with private fields. It must then be submitted
     /// through [`Entries::submit`], and never be signed or shown to a member as it is.
     pub fn has_private_fields(&self) -> bool {

@@ -76,10 +76,7 @@ fn needs_reads_first(request: &Request) -> bool {
     // The members must not even be asked about a confidential key, which may be a hidden name.
     let update = update_in(&request.operation);
     let has_private_set = update.is_some_and(|update| update.records().any(|key| is_private(key)));
-    has_private_set
-        || request.entries.rewrites_erased
-        || is_proposal(&request.operation)
-        || key_to_forget(request).is_some()
+    has_private_set || request.entries.rewrites_erased || key_to_forget(request).is_some()
 }
 
 /// Returns the key that a plain request forgets, which the ledger may store under another.
@@ -125,8 +122,7 @@ pub(super) async fn build(
             }
             let merged = Box::pin(entries.merge_secret_sets(request.operation.clone())).await?;
             secret_sets_from = merged.secret_sets_from;
-            let operation = entries.with_versions(merged.operation).await?;
-            Box::pin(entries.check(operation)).await?
+            Box::pin(entries.check(merged.operation)).await?
         }
     };
 
@@ -144,7 +140,24 @@ pub(super) async fn build(
     if built.checked.needs_plan() {
         return Box::pin(plan(built)).await;
     }
-    Ok(Step::Continue(built))
+    with_versions(built).await
+}
+
+/// Makes `built` require the versions that its proposer sees, if it is a proposal.
+async fn with_versions(built: Built) -> Result<Step, Error> {
+    let operation = built.checked.operation();
+    if !is_proposal(operation) {
+        return Ok(Step::Continue(built));
+    }
+    if built.attempt.is_behind {
+        return Ok(Step::End(Outcome::Behind));
+    }
+
+    let operation = built.entries.with_versions(operation.clone()).await?;
+    Ok(Step::Continue(Built {
+        checked: built.checked.with_conditions(operation),
+        ..built
+    }))
 }
 
 /// Splits the records of `built`, and fills in their derived fields.
@@ -164,13 +177,14 @@ async fn plan(built: Built) -> Result<Step, Error> {
         .entries
         .plan_round(&built.checked, id.as_deref(), request.is_tried_first)
         .await?;
-    Ok(Step::Continue(Built {
+    let built = Built {
         checked: built.checked.with_operation(planned.operation),
         keys: planned.keys,
         guards: planned.guards,
         trial: planned.trial,
         ..built
-    }))
+    };
+    with_versions(built).await
 }
 
 /// Fails if the guard would take a value of `operation` for one that has been salted or encrypted

@@ -106,10 +106,10 @@ impl QueuedWrite<'_> {
     async fn encode(&self) -> Result<PreparedWrite, QueuedError> {
         let Self { entries, seed, .. } = self;
         let mut plain = self.with_known_erasures().boxed().await?;
-        plain = entries.with_versions(plain).await?;
         if !is_private_write(&self.operation) {
             plain = Box::pin(entries.split_for_outbox(plain, seed)).await?;
         }
+        let plain = entries.with_versions(plain).await?;
         let prepared = self.keyring.prepare(plain.clone(), seed).await;
         let prepared = prepared.map_err(Error::Confidential)?;
 

@@ -123,10 +123,7 @@ impl Entries {
         let mut is_mismatch_proof = false;
         let rebuild = async {
             let merged = self.merge_like(request.clone(), signed).await?;
-            let operation = with_versions_of(merged.operation, signed)?;
-            let checked = self.check_request(operation).await?;
-            is_mismatch_proof = is_built_without_rulebook(&checked, signed);
-
+            let checked = self.check_request(merged.operation).await?;
             let mut rebuilt = Rebuilt {
                 keys: changed_keys(checked.operation()),
                 has_erasable_values: !checked.forgettable_spaces().is_empty(),
@@ -134,7 +131,12 @@ impl Entries {
                 guards: 0..0,
                 secret_sets_from: merged.secret_sets_from,
             };
+
             let id = round.plan_id(named.1);
+            self.replan(&mut rebuilt, &id, attempt).await?;
+            let operation = with_versions_of(rebuilt.checked.operation().clone(), signed)?;
+            rebuilt.checked = rebuilt.checked.with_conditions(operation);
+            is_mismatch_proof = is_built_without_rulebook(&rebuilt.checked, signed);
             let sealed = self.seal_like(&mut rebuilt, &id, attempt).await?;
 
             let id = round.id(named.1);
@@ -234,6 +236,10 @@ impl Entries {
 /// Without the feature, nothing is planned or sealed.
 #[cfg(not(feature = "confidential"))]
 impl Entries {
+    async fn replan(&self, _: &mut Rebuilt, _: &str, _: &Attempt) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn seal_like(&self, rebuilt: &mut Rebuilt, _: &str, _: &Attempt) -> Result<Bytes, Error> {
         Ok(rebuilt.checked.operation().clone())
     }
@@ -250,7 +256,7 @@ impl Entries {
 /// Returns whether the rulebook has had no part in what `checked` became, neither now nor in an
 /// attempt that has `signed` this operation. The two then differ only if they are different writes.
 fn is_built_without_rulebook(checked: &Checked, signed: &[u8]) -> bool {
-    if checked.needs_plan() {
+    if checked.is_planned() {
         return false;
     }
 

@@ -111,6 +111,9 @@ impl Entries {
 
     /// Makes a proposal require the present versions of the keys that it changes without a
     /// condition. Any other `operation` is returned as it is.
+    ///
+    /// It must have passed the guard, because its keys are read. It must also have been planned,
+    /// because a plan takes a version as proof that the caller knows the record's readers.
     #[crate::compiled_once]
     pub(in crate::entries) async fn with_versions(&self, operation: Bytes) -> Result<Bytes, Error> {
         let Some(terms) = Terms::of(&operation) else {
@@ -120,9 +123,6 @@ impl Entries {
         if keys.is_empty() {
             return Ok(operation);
         }
-
-        // The members must not be asked about a key that the guard takes for a hidden name.
-        self.inspect(self.guard()?, operation.clone()).await?;
 
         let stated = terms.transaction.conditions.len() + terms.transaction.changes.len();
         if stated + keys.len() > TERMS_MAX {
@@ -139,21 +139,10 @@ impl Entries {
         terms.encode_with(conditions.into_iter().flatten().collect())
     }
 
-    /// Returns the condition that `key` is as it is now, or `None` if it is no record.
+    /// Returns the condition that `key` is as it is now, or `None` if it cannot be written.
     #[crate::compiled_once]
     async fn as_seen(&self, key: Bytes) -> Result<Option<(Bytes, Condition)>, Error> {
         let entry = self.withholding().read(&key).await?;
-
-        // The rulebook gives such a record its key, and its plan requires that key to be new.
-        #[cfg(feature = "confidential")]
-        if entry.content == Content::Absent
-            && key.ends_with(b"/")
-            && let Some(book) = self.rulebook().await?
-            && book.space_of(&key).is_some_and(|space| space.prefix == key)
-        {
-            return Ok(None);
-        }
-
         if let Some(version) = entry.version {
             return Ok(Some((key, Condition::Version(version))));
         }
@@ -177,11 +166,13 @@ impl Entries {
         request: &Request,
     ) -> Result<Option<Executed>, Error> {
         let entries = self.with_new_facts()?;
-        let merged = entries.merge_secret_sets(request.operation.clone()).await?;
-        let operation = entries.with_versions(merged.operation).await?;
-        let Some(intent) = entries.intent_of(&operation).await? else {
+        let Some(intent) = entries.intent_of(&request.operation).await? else {
             return Ok(None);
         };
+
+        // Terms that the rulebook refuses now could not be accepted, even if they are still open.
+        #[cfg(feature = "confidential")]
+        Box::pin(self.readers_of(request.operation.clone())).await?;
 
         // The ledger recognises the repetition, so the client needs no home directory.
         let writer = self.writer()?;
@@ -192,7 +183,6 @@ impl Entries {
 
         for number in 1..=SERIES_MAX {
             let named = Request {
-                operation: operation.clone(),
                 id: Some((keystore.clone(), format!("proposal {number} of {intent}"))),
                 wait: Wait::Durable,
                 ..request.clone()
@@ -213,8 +203,12 @@ impl Entries {
 
     /// Returns a digest that repetitions of the proposal `operation` share, or `None` if nothing
     /// but its secret values could tell it from other proposals.
+    #[crate::compiled_once]
     async fn intent_of(&self, operation: &Bytes) -> Result<Option<Digest>, Error> {
-        let Some(terms) = Terms::of(operation) else {
+        let merged = self.merge_secret_sets(operation.clone()).await?;
+        let checked = self.check(merged.operation).await?;
+        let operation = self.with_versions(checked.operation().clone()).await?;
+        let Some(terms) = Terms::of(&operation) else {
             return Ok(None);
         };
 
@@ -223,16 +217,18 @@ impl Entries {
         hasher.update(b"proposal\0");
         hasher.update(self.writer()?.client.shared.secret.seed());
 
-        let checked = self.check(operation.clone()).await?;
         if !checked.has_private_fields() && checked.confidential_keys().is_empty() {
-            hasher.update(operation);
+            hasher.update(&operation);
             return Ok(Some(hasher.finish()));
         }
 
-        // Other values for the same versions get a conflict, and then the next id of the series.
+        // Other values for the same versions get a conflict, and then the next id of the series. A
+        // record that is given only its space's prefix has no version.
         let mut has_versions = false;
         for (key, condition) in &terms.transaction.conditions {
-            if let Condition::Version(number) = condition {
+            if let Condition::Version(number) = condition
+                && !key.ends_with(b"/")
+            {
                 hasher.update(&(key.len() as u64).to_le_bytes()).update(key);
                 hasher.update(&number.to_le_bytes());
                 has_versions = true;

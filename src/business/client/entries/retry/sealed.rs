@@ -18,8 +18,25 @@ use crate::{Client, ClientError};
 const EPOCHS_MAX: usize = 3;
 
 impl Entries {
-    /// Plans and seals `rebuilt` like `attempt`, whose parts and nonces follow from `id`. Fails
-    /// with [`ClientError::Conflict`] if a confidential value differs.
+    /// Plans `rebuilt` like `attempt`, whose parts follow from `id`, if it needs a plan.
+    #[crate::compiled_once]
+    pub(super) async fn replan(
+        &self,
+        rebuilt: &mut Rebuilt,
+        id: &str,
+        attempt: &Attempt,
+    ) -> Result<(), Error> {
+        if rebuilt.checked.needs_plan() {
+            let planned = self.plan_like(&rebuilt.checked, id, attempt).await?;
+            rebuilt.checked = rebuilt.checked.with_operation(planned.operation);
+            rebuilt.keys = planned.keys;
+            rebuilt.guards = planned.guards;
+        }
+        Ok(())
+    }
+
+    /// Seals `rebuilt` like `attempt`, whose nonces follow from `id`. Fails with
+    /// [`ClientError::Conflict`] if a confidential value differs.
     #[crate::compiled_once]
     pub(super) async fn seal_like(
         &self,
@@ -27,12 +44,6 @@ impl Entries {
         id: &str,
         attempt: &Attempt,
     ) -> Result<Bytes, Error> {
-        if rebuilt.checked.needs_plan() {
-            let planned = self.plan_like(&rebuilt.checked, id, attempt).await?;
-            rebuilt.checked = rebuilt.checked.with_operation(planned.operation);
-            rebuilt.keys = planned.keys;
-            rebuilt.guards = planned.guards;
-        }
         if !self.needs_sealing(&rebuilt.checked) {
             return Ok(rebuilt.checked.operation().clone());
         }
