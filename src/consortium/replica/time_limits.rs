@@ -1,16 +1,15 @@
 //! Makes sure that a quorum's clocks allow the time of a proposal before we propose or write it.
 //!
 //! With unanimous decisions, the WRITEs of n − 2f members can bind a height to a proposal (see
-//! `fsm::sync`). If those members' clocks were ahead, the others would have to choose between moving
-//! the ledger's time for good and refusing the height until that time has come. A member therefore
-//! does not rely on its own clock alone. The members tell each other the latest time for which they
-//! would vote, which is their *time limit*, and a member waits until a quorum's limits cover a
-//! proposal. A limit is ten minutes ahead of its clock, so they rarely need to ask.
+//! `fsm::sync`). If those members' clocks were ahead, the others would have to choose between
+//! moving the ledger's time for good and refusing the height until that time has come. A member
+//! therefore does not rely on its own clock alone. The members tell each other the latest time for
+//! which they would vote, which is their *time limit*, and a member waits until a quorum's limits
+//! cover a proposal. A limit is ten minutes ahead of its clock, so they rarely need to ask.
 //!
 //! Invariants:
-//! - In a view with unanimous decisions, a correct member is the first to write a proposal only if a
-//!   quorum has recently allowed its time. Every bound proposal can thus skip the clock check.
-//! - At most one limit is kept for each committee member, and one proposal for each open height.
+//! - In a view with unanimous decisions, a correct member writes a fresh proposal only if a quorum
+//!   has recently allowed its time, so a bound one needs no check. Enforced by `confirm_time`.
 
 use std::collections::BTreeMap;
 
