@@ -144,9 +144,13 @@ export class Client {
 
   /** @param {string} method @param {object} fields */
   async *#pages(method, fields) {
-    const { stream, height, sequence } = await this.#session.request(method, fields);
-    const certified = { height, sequence };
-    yield* itemsOf(stream, (page) => ({ entries: page.entries.map(versionOf), certified }));
+    const listing = await this.#session.request(method, { ...fields, withProofs: true });
+    const certified = { height: listing.height, sequence: listing.sequence };
+    yield* itemsOf(listing.stream, ({ entries, proof }) => ({
+      entries: entries.map(versionOf),
+      certified,
+      proof,
+    }));
   }
 }
 

@@ -764,6 +764,7 @@ export interface Page {
   entries: StoredVersion[];
   /** The state that all pages show, and the sequence of the first event after it. */
   certified: { height: number; sequence: number };
+  proof: string;
 }
 
 /** Writes, reads and follows a ledger, and verifies every response. It needs the native part. */
@@ -800,9 +801,9 @@ export class Client {
   }>;
   /** Returns the version of `key` at a moment, or null if the key had never been written. */
   record(key: Data, options?: { at?: When }): Promise<{ entry: StoredVersion | null }>;
-  /** Like `entries().list`, in pages. */
+  /** Yields proved pages. A forgettable value is its salted digest, and a closed key throws. */
   list(prefix: Data, options?: { at?: When }): AsyncGenerator<Page>;
-  /** Like `entries().history`, in pages. */
+  /** Like `list`, for the retained versions of `key`, newest first. */
   history(key: Data): AsyncGenerator<Page>;
   /** Yields what has really changed, for programs that keep a copy of the data. */
   changes(options?: FeedOptions): Feed;

@@ -41,9 +41,6 @@ before(async () => {
     [token] = await ledger.addTokens("full", "read,submit");
   });
   [[url], [ca]] = [ledger.apis, ledger.certificates];
-
-  // A write waits until the member has started.
-  await (await using([{ url, token, fetch: tlsFetch({ ca }) }])).put("started", "1");
 });
 
 after(() => ledger?.stop());

@@ -143,9 +143,14 @@ const CALLS = {
   },
   async list({ key, skip_closed: skipsClosed }) {
     const [keys, closed] = [[], []];
-    for await (const entry of client.entries().list(key)) {
-      if (entry.content === "closed" && !skipsClosed) entry.value();
-      (entry.content === "closed" ? closed : keys).push(text(entry.key));
+    if (skipsClosed) {
+      for await (const entry of client.entries().list(key)) {
+        (entry.content === "closed" ? closed : keys).push(text(entry.key));
+      }
+    } else {
+      for await (const page of client.list(key)) {
+        keys.push(...page.entries.map((it) => text(it.key)));
+      }
     }
     return { keys, closed };
   },

@@ -7,6 +7,7 @@ import { createPrivateKey, createPublicKey, sign } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
+import { get } from "node:https";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
@@ -189,6 +190,12 @@ export class Ledger {
     this.apis = this.apis.map((api) => api.replace("http:", "https:"));
     await prepare();
     await Promise.all(this.members.map((_, place) => this.restart(place)));
+
+    const isReady = async (api) => {
+      const [response] = await once(get(`${api}/readyz`, { ca: this.certificates }), "response");
+      return response.resume().statusCode === 200;
+    };
+    for (const api of this.apis) await until(api, () => isReady(api).catch(() => false));
   }
 
   /** Adds a token at each member, and returns the secrets. */
