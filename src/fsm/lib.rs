@@ -372,6 +372,11 @@ impl Ordering {
         self.core.bound.get(&height) == Some(digest)
     }
 
+    /// Returns whether the WRITEs of all members decide a height in this view.
+    pub fn is_unanimous(&self) -> bool {
+        self.core.view.is_unanimous()
+    }
+
     /// Returns whether this member has proposed at `height` in the current leader term, even before
     /// a restart.
     pub fn has_proposed(&self, height: Height) -> bool {

@@ -72,7 +72,7 @@ impl Consortium {
     /// the committee for its limits.
     pub(super) fn confirm_time(&mut self, now: Time, time: Time, out: &mut Out) -> bool {
         let me = self.options.me;
-        let can_bind = self.view.is_unanimous() && self.view.seat_of(&me).is_some();
+        let can_bind = self.ordering.is_unanimous() && self.view.seat_of(&me).is_some();
         let moves_time = time.0 > self.ledger().tip().timestamp_us;
         if !can_bind || !moves_time {
             return true;
@@ -129,7 +129,7 @@ impl Consortium {
         out: &mut Out,
     ) {
         // A member of an older release could not decode our response.
-        if !self.view.is_unanimous() || self.view.seat_of(&from).is_none() {
+        if !self.ordering.is_unanimous() || self.view.seat_of(&from).is_none() {
             return;
         }
 

@@ -54,7 +54,6 @@ fn two_wrong_clocks_cannot_force_their_time_on_the_ledger_by_witnessing_it() {
         bench.submit(leader, 1);
         bench.pass(30_000);
 
-        // Without one of the witnesses, the proposal is no longer binding.
         bench.cut = vec![leader];
         bench.pass(600_000);
         let tip = bench.replicas[accomplice].ledger().tip();
