@@ -203,6 +203,7 @@ pages! {
     notes_sampling: "src/overlays/sampling/README.md",
     notes_swim: "src/overlays/swim/README.md",
     notes_node: "src/member/node/README.md",
+    notes_bindings: "src/business/bindings/core/README.md",
     notes_postgres: "src/business/postgres/README.md",
     notes_simulator: "src/lab/sim/README.md",
     notes_business: "src/business/lab/simulator/README.md",
