@@ -42,7 +42,9 @@ export async function openSession(options, access) {
   if (genesis === undefined && chain === undefined) {
     throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
   }
-  if (grouping !== undefined && grouping !== "any") throw new TypeError('grouping must be "any"');
+  if (![undefined, "directory", "any"].includes(grouping)) {
+    throw new TypeError('grouping must be "any" or "directory"');
+  }
 
   const given = genesis === undefined ? undefined : savedText(bytes(genesis));
   const verifier = given === undefined ? undefined : new Verifier(given, chain);
@@ -57,7 +59,8 @@ export async function openSession(options, access) {
     grouping: grouping === "any",
     ...credentialsOf(options.credentials),
     defaultCredentials: sharedRouteOf(options),
-    ...Setting.fieldsOf("pins", options.pins, "pinFiles"),
+    // The default directory remembers all that a `Map` would.
+    ...(options.pins instanceof Map ? {} : Setting.fieldsOf("pins", options.pins, "pinFiles")),
   });
   const found = await request(handle, "connect");
   return new Session(handle, verifier ?? new Verifier(found.genesis, chain), key);
@@ -97,6 +100,6 @@ function routeOf({ headers, fetch }) {
   }
   return {
     headers: pairs.map(([name, value]) => ({ name, value })),
-    ...Setting.fieldsOf("fetch", fetch, "tlsFetch"),
+    ...(fetch === globalThis.fetch ? {} : Setting.fieldsOf("fetch", fetch, "tlsFetch")),
   };
 }

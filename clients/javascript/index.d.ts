@@ -49,9 +49,12 @@ interface ConnectBase {
   /** How long the members are asked for one thing. The default is 30,000. */
   timeoutMs?: number;
   /** Another home directory than `CONSORTIUM_HOME` or `~/.consortium`, from `pinFiles`. */
-  pins?: Setting<"pins">;
-  /** Lets any concurrent writes form a group, so that the proof of each shows the others. */
-  grouping?: "any";
+  pins?: Setting<"pins"> | Map<string, string>;
+  /**
+   * With `any`, concurrent writes form groups, so that the proof of each shows the others. With
+   * `directory`, as by default, they share only requests and signatures.
+   */
+  grouping?: "directory" | "any";
 }
 
 /** The client trusts only `genesis` (the content of `genesis.json`), or its digest `chain`. */

@@ -31,6 +31,12 @@ import { LedgerError, NotCurrent, ProofError } from "./errors.js";
 /** The details of a failure that become properties of a `LedgerError`. */
 const DETAILS = ["rule", "key", "field", "height", "status", "retryAfterMs"];
 
+/** A write whose connection has broken may have arrived, so it is reported like a timeout. */
+const CODES_BY_KIND = new Map([
+  ["unreachable", "timed_out"],
+  ["neighbours", "proof_has_neighbours"],
+]);
+
 /** @type {Native | undefined} */
 let loaded;
 
@@ -132,11 +138,7 @@ export function errorOf(failure) {
   if (kind === "not_current") return new NotCurrent(message, failure.height ?? null);
   if (kind === "access") return new AccessError(code, message, help);
 
-  const error = new LedgerError(
-    kind === "neighbours" ? "proof_has_neighbours" : code,
-    message,
-    help,
-  );
+  const error = new LedgerError(CODES_BY_KIND.get(kind) ?? code, message, help);
   for (const [name, detail] of Object.entries(failure)) {
     if (DETAILS.includes(name) && detail !== null) Object.assign(error, { [name]: detail });
   }

@@ -13,7 +13,7 @@ export interface KeyAccessOptions {
   discover?: boolean;
   timeoutMs?: number;
   pins?: Setting<"pins">;
-  grouping?: "any";
+  grouping?: "directory" | "any";
 }
 
 /** Returns a client that authenticates with its key, and needs no token or certificate. */

@@ -134,8 +134,8 @@ test("a misplaced argument or an unknown option is an error, and nothing is sent
     () => watched.verifier.check("{}", "k"),
     () => ledger.client({ timeout: 5 }),
     () => ledger.client({ key: "secret" }),
-    () => ledger.client({ fetch }),
-    () => ledger.client({ pins: new Map() }),
+    () => ledger.client({ fetch: () => null }),
+    () => ledger.client({ pins: { get() {}, set() {} } }),
     () => Key.generate(randomBytes(32)),
   ];
   for (const call of calls) await assert.rejects(async () => call(), TypeError, String(call));
@@ -154,6 +154,20 @@ test("only the genesis document of the given digest is taken from a member", asy
   assert.equal(reader.verifier.genesis.chain, ledger.chain);
   await assert.rejects(Client.connect({ members, chain: "00".repeat(32) }), ProofError);
   await assert.rejects(Client.connect({ members }), TypeError);
+});
+
+test("the global fetch and a Map of pins are accepted", async () => {
+  await client.put("plain", "1");
+  const reader = await ledger.client({ key: undefined, fetch, pins: new Map() });
+  assert.equal(text((await reader.get("plain")).value), "1");
+});
+
+test("a call that reaches no member has the code timed_out", async () => {
+  const gone = await Front.before(ledger.apis[0]);
+  gone.stop();
+  const alone = await ledger.client({ members: gone.url, timeoutMs: 1000 });
+  await assert.rejects(alone.put("k", "v"), { code: "timed_out" });
+  await assert.rejects(alone.get("k"), { code: "timed_out" });
 });
 
 test("a member's text cannot control a terminal", async (t) => {

@@ -120,7 +120,7 @@ test("a transaction over all kinds of space signs no secret, and is safe to repe
 
 test("concurrent writes share requests, and still sign no forgettable value", async () => {
   const names = Array.from({ length: 20 }, (_, number) => `${PLAIN}many/${number}`);
-  for (const grouping of [undefined, "any"]) {
+  for (const grouping of [undefined, "directory", "any"]) {
     const shared = (await ledger.client({ key, members: front.url, grouping })).entries();
     const start = front.seen.length;
     const writes = names.map((name) => shared.write(name, "public"));
