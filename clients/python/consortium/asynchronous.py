@@ -2,6 +2,7 @@
 
 import builtins
 import json
+import ssl
 from collections import deque
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
@@ -11,7 +12,7 @@ from . import arguments
 from .answers import Closing, ConfidentialSpace, FoundRules, Provenance
 from .arguments import Values, Versions, names
 from .connection import Connection
-from .credentials import Credentials, settings_for
+from .credentials import Credentials, authorities_of, settings_for
 from .encoding import Text, raw
 from .entries import AsyncEntries
 from .entry import Found, version_of
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from ._native import Call
 
 Access = Literal["discover", "listed"]
+Grouping = Literal["directory", "any"]
 
 PUTS_IN_FLIGHT_MAX = 1024
 """`put_many` keeps this many puts in progress, which fills the requests and bounds the memory."""
@@ -47,9 +49,10 @@ class AsyncClient:
         key: Key | None = None,
         *,
         timeout: float = 30.0,
+        tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File | None = None,
         access: Access | None = None,
-        grouping: bool = False,
+        grouping: Grouping | None = None,
     ) -> None:
         self.key = key
         self._genesis = genesis if isinstance(genesis, Genesis) else None
@@ -61,7 +64,8 @@ class AsyncClient:
             "home": key and key._home,
             "timeout_ms": round(timeout * 1000),
             "access": access,
-            "grouping": grouping,
+            "grouping": grouping == "any",
+            "default_credentials": tls and authorities_of(tls),
         }
         self._connection = Connection(settings, type(self)._wait)
 
@@ -74,9 +78,11 @@ class AsyncClient:
         *,
         timeout: float = 30.0,
         discover: bool = True,
+        grouping: Grouping | None = None,
     ) -> Self:
         """Like `Client.connect`."""
-        return cls(urls, genesis, key, timeout=timeout, access="discover" if discover else "listed")
+        access: Access = "discover" if discover else "listed"
+        return cls(urls, genesis, key, timeout=timeout, access=access, grouping=grouping)
 
     @property
     def genesis(self) -> Genesis:

@@ -1,9 +1,10 @@
 """The blocking client. Its calls are those of `AsyncClient`, and the Rust client performs them."""
 
+import ssl
 from collections.abc import Iterable
 from typing import Self
 
-from .asynchronous import Access, AsyncClient
+from .asynchronous import Access, AsyncClient, Grouping
 from .credentials import Credentials
 from .encoding import Text
 from .entries import Entries
@@ -29,8 +30,12 @@ class Client(Blocking[AsyncClient]):
     if the ledger rejects it. With an `id`, a write executes once, however often it is repeated.
 
     `credentials` are the members' `Credentials`, or the path of a credentials file. If `urls` is
-    None, they also list the members. With `access`, the client authenticates with its key instead,
-    as in `connect`. With `grouping`, concurrent writes may share a proof that shows all of them.
+    None, they also list the members. A member without its own `ca` must have a certificate from
+    one of the CAs in `tls`, whose other settings are not used. With `access`, the client
+    authenticates with its key instead, as in `connect`.
+
+    If `grouping` is `any`, concurrent writes may share a proof that shows all of them. With None or
+    `directory` they share only requests and signatures.
     """
 
     def __init__(
@@ -40,15 +45,17 @@ class Client(Blocking[AsyncClient]):
         key: Key | None = None,
         *,
         timeout: float = 30.0,
+        tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File | None = None,
         access: Access | None = None,
-        grouping: bool = False,
+        grouping: Grouping | None = None,
     ) -> None:
         inner = NeverSuspending(
             urls,
             genesis,
             key,
             timeout=timeout,
+            tls=tls,
             credentials=credentials,
             access=access,
             grouping=grouping,
@@ -66,12 +73,14 @@ class Client(Blocking[AsyncClient]):
         *,
         timeout: float = 30.0,
         discover: bool = True,
+        grouping: Grouping | None = None,
     ) -> Self:
         """Returns a client that authenticates with `key`, and needs no token or certificate.
 
         It finds the other members through one of `urls`, unless `discover` is False.
         """
-        return cls(urls, genesis, key, timeout=timeout, access="discover" if discover else "listed")
+        access: Access = "discover" if discover else "listed"
+        return cls(urls, genesis, key, timeout=timeout, access=access, grouping=grouping)
 
     def __enter__(self) -> Self:
         return self

@@ -32,6 +32,8 @@ def restore(kind: type[Error], args: tuple[object, ...]) -> Error:
 class InvalidArgument(Error, ValueError):
     """An argument is invalid, such as an empty key, so nothing was sent."""
 
+    code = "invalid"
+
 
 class ProofError(Error):
     """A proof is invalid, or does not answer the request. Its source is at fault."""

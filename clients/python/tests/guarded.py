@@ -122,7 +122,8 @@ class Guarded(Ledger):
 
     def connect(self, credentials: list[Credentials] | Path, **options: Any) -> Client:
         options = {"urls": None, "genesis": self.genesis(), "key": self.key()} | options
-        return self.enterContext(Client(credentials=credentials, timeout=TIMEOUT, **options))
+        options.setdefault("timeout", TIMEOUT)
+        return self.enterContext(Client(credentials=credentials, **options))
 
     def front(self, meddle: Meddle, certificate: str | None = None) -> Front:
         """Starts a proxy for the first member, with TLS if it is given a `certificate`."""
@@ -147,6 +148,7 @@ class Guarded(Ledger):
                     self.send_response(status)
                     for name, value in headers.items():
                         self.send_header(name, value)
+                    self.send_header("content-length", str(len(body)))
                     self.end_headers()
                     self.wfile.write(body)
 

@@ -3,6 +3,7 @@
 import json
 import os
 import pickle
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -101,6 +102,20 @@ class Access(Guarded):
             command = [sys.executable, "-c", example.split("```")[0]]
             self.assertIn(b"paid", subprocess.check_output(command, cwd=self.folder, env=env))
 
+    def test_the_authorities_of_a_tls_context_are_trusted(self) -> None:
+        self.issue("proxy", "IP:127.0.0.1", days=1)
+        front = self.front(lambda _, forward: forward(), "proxy")
+        credentials = self.through(front)
+
+        def trusting(name: str) -> ssl.SSLContext:
+            return ssl.create_default_context(cafile=self.folder / f"{name}.crt")
+
+        self.connect(credentials[:1], tls=trusting("ca")).put("trusted", "1")
+        stranger = self.connect(credentials[:1], tls=trusting("foreign"))
+        self.denied("tls", "unknown issuer", lambda: stranger.get("trusted"))
+        with self.assertRaises(ValueError):
+            self.connect(credentials, tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+
     def test_a_client_certificate_replaces_a_token(self) -> None:
         def presenting(name: str, key: str) -> list[Credentials]:
             files = self.folder / f"{name}.crt", self.folder / f"{key}.key"
@@ -135,7 +150,7 @@ class Access(Guarded):
             is_submission = request.path.startswith("/v1/transactions?")
             return status, headers, body.replace(b'"proof"', b'"other"') if is_submission else body
 
-        ledger = self.connect(self.through(self.front(accept_then_reject))[:1])
+        ledger = self.connect(self.through(self.front(accept_then_reject))[:1], timeout=5)
         self.assertRaises(Unreachable, ledger.put, "uncertain", "1", id="uncertain")
         ledger = self.connect(self.credentials())
         ledger.put("uncertain", "1", id="uncertain")

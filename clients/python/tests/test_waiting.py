@@ -11,6 +11,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from consortium import AsyncClient, AsyncEntries, Client, Entries, Rejected, Unreachable
+from consortium.asynchronous import Grouping
 
 from .ledger import FEWEST_NAMES, TIMEOUT, Ledger
 
@@ -64,6 +65,17 @@ class Waiting(Ledger):
                     await ledger.cas(keys[0], "0", "2")
 
         asyncio.run(run())
+
+    def test_a_proof_shows_other_writes_only_with_the_grouping_any(self) -> None:
+        groupings: list[Grouping | None] = [None, "directory"]
+        for grouping in groupings:
+            ledger = Client(self.urls, self.genesis(), self.client().key, grouping=grouping)
+            results = ledger.put_many({f"apart/{number}": "1" for number in range(20)})
+            shown = [bytes.fromhex(it.proof["group"]["bytes"]) for it in results]
+            self.assertEqual({it.count(b"apart/") for it in shown}, {1})
+
+        ledger = Client(self.urls, self.genesis(), self.client().key, grouping="any")
+        self.assertEqual(len(ledger.put_many({"any/1": "1", "any/2": "2"})), 2)
 
     def test_threads_and_their_event_loops_share_a_client(self) -> None:
         blocking, shared = self.client(), self.asynchronous()

@@ -25,10 +25,9 @@ def run(client: Client, settings: dict[str, Any], seconds: float) -> int:
             count += 1
 
     async def write_concurrently() -> None:
-        options = {
-            "timeout": settings["timeout_seconds"],
-            "grouping": settings["load"] == "grouped",
-        }
+        options: dict[str, Any] = {"timeout": settings["timeout_seconds"]}
+        if settings["load"] == "grouped":
+            options["grouping"] = "any"
         members = settings["members"]
         async with AsyncClient(members, client.genesis, client.key, **options) as shared:
             await asyncio.gather(*(write(shared) for _ in range(settings["in_flight"])))
