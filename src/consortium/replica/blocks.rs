@@ -41,9 +41,6 @@ impl Consortium {
             if height <= self.chain.height() {
                 return;
             }
-            if !self.wall.is_plausible(now) {
-                return; // A member with a better clock will replace us, if there is one.
-            }
             if self.handover.is_ending() && !must_close {
                 return; // A block after the view's last block would be discarded.
             }
@@ -105,8 +102,8 @@ impl Consortium {
             }
 
             let timestamp_us = self.wall.timestamp(now);
-            if !self.confirm_time(now, Time(timestamp_us), out) {
-                return;
+            if !self.may_propose_at(now, Time(timestamp_us), out) {
+                return; // A member with a better clock will replace us, if there is one.
             }
 
             let digests = self.digests_of(batches.iter());

@@ -33,6 +33,8 @@ const RENEW_AFTER: Span = Span::from_ms(60_000);
 pub(super) struct TimeLimits {
     reports: BTreeMap<MemberId, Report>,
     asked_at: Option<Time>,
+    /// Since when our clock has kept us from proposing, or when we last acted on that.
+    held_up_at: Option<Time>,
     waiting: BTreeMap<Height, Waiting>,
 }
 
@@ -87,6 +89,25 @@ impl Consortium {
 
         if !self.time_limits.has_asked_within(now, ASK_AGAIN) {
             self.ask_for_limits(now, out);
+        }
+        false
+    }
+
+    /// Returns whether we, as the leader, may propose with the time `time`.
+    pub(super) fn may_propose_at(&mut self, now: Time, time: Time, out: &mut Out) -> bool {
+        if self.wall.is_plausible(now) && self.confirm_time(now, time, out) {
+            self.time_limits.held_up_at = None;
+            return true;
+        }
+
+        // The others replace us only if they see work, but a leader keeps its small batches for
+        // its own proposals.
+        let since = *self.time_limits.held_up_at.get_or_insert(now);
+        if now - since >= ASK_AGAIN
+            && let Some(batch) = self.pool.own().next()
+        {
+            self.time_limits.held_up_at = Some(now);
+            out.send(To::Committee, Message::Batch(batch.bytes.clone()));
         }
         false
     }
