@@ -232,3 +232,31 @@ async fn two_desks_agree(world: &World, first: &Desk<'_>, erp: &Caller, round: u
         "outcome_unknown"
     );
 }
+
+#[tokio::test]
+async fn a_second_desk_does_not_deny_a_proposal_whose_default_has_changed() {
+    let rulebook = "
+edition = 2
+[spaces.notes]
+owner = 'alice'
+writers = ['alice', 'bob']
+fields = { text = 'text', days = { type = 'integer', default = 30 } }
+";
+    let world = World::with_rulebook(rulebook);
+    let desks = [world.desk("alice", ""), world.second_desk()];
+    let [here, there] = desks.each_ref().map(|desk| {
+        let erp = desk.program("erp --write * --approve *");
+        erp.with("idempotency-key", "note")
+    });
+    let note = [put("notes", "1", 0, json!({"text": "new"}))];
+    let proposed = here.propose("bob", &note).await.unwrap();
+
+    let changed = rulebook.replace("30", "60");
+    fs::write(world.place.path("rulebook.toml"), changed).unwrap();
+    world.run("alice", "rulebook propose rulebook.toml --as alice");
+    world.run("bob", "rulebook approve rulebook.toml --as bob");
+
+    let repeated = there.propose("bob", &note).await;
+    assert_eq!(problem(repeated), "outcome_unknown");
+    assert_eq!(here.propose("bob", &note).await, Ok(proposed));
+}

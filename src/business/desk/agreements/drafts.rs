@@ -282,11 +282,12 @@ impl Desk {
     async fn note_failure(
         &self,
         mut draft: Draft,
-        mut failure: Failure,
+        failure: Failure,
         is_in_inbox: bool,
     ) -> Result<Failure, Problem> {
-        let code = failure.problem().code;
-        if code.is_inconclusive() {
+        // Another desk may have sent the request with other defaults, approvers or deadline.
+        let failure = failure.doubting_conflict();
+        if failure.problem().code.is_inconclusive() {
             return Ok(failure);
         }
 
@@ -296,10 +297,6 @@ impl Desk {
             return Ok(failure);
         }
 
-        if code == Code::KeyReused {
-            // Another desk has sent the same request, with other approvers or another deadline.
-            failure = outcome_unknown().into();
-        }
         if failure.problem().code == Code::OutcomeUnknown {
             draft.stage = Stage::Unknown;
         } else {

@@ -113,14 +113,19 @@ impl Desk {
         terms: Update,
         book: &Book,
     ) -> Result<Update, Problem> {
+        if !self.fills_amounts(&terms, book) {
+            return Ok(terms);
+        }
+        self.with_filled(terms, book).await
+    }
+
+    /// Returns whether [`Desk::with_filled_amounts`] can add values to `terms`.
+    pub(super) fn fills_amounts(&self, terms: &Update, book: &Book) -> bool {
         let is_derived = |space: &Space| {
             let field = self.limited_field(space).and_then(|name| space.field(name));
             field.is_some_and(|field| field.derivation.is_some())
         };
-        if self.config.two_people_for.is_empty() || !spaces_of(&terms, book).any(is_derived) {
-            return Ok(terms);
-        }
-        self.with_filled(terms, book).await
+        !self.config.two_people_for.is_empty() && spaces_of(terms, book).any(is_derived)
     }
 
     /// Returns the field of `space` for which `[two_people_for]` has a limit.

@@ -118,6 +118,15 @@ impl Failure {
         let (Self::Verdict(problem) | Self::Local(problem)) = self;
         problem
     }
+
+    /// Use this if another attempt of the request can have signed other terms. The client sees only
+    /// the terms, so its conflict does not prove that the key belongs to another request.
+    pub(crate) fn doubting_conflict(self) -> Self {
+        if self.problem().code == Code::KeyReused {
+            return outcome_unknown().into();
+        }
+        self
+    }
 }
 
 impl From<Problem> for Failure {
@@ -175,9 +184,7 @@ impl Desk {
         };
         let outcome = match Box::pin(work(attempt)).await {
             // The same request can give other terms, for example under a later rulebook.
-            Err(failure) if is_repeated && failure.problem().code == Code::KeyReused => {
-                Err(outcome_unknown().into())
-            }
+            Err(failure @ Failure::Verdict(_)) if is_repeated => Err(failure.doubting_conflict()),
             Err(Failure::Local(problem)) => Err(self.unless_attempted(id, problem).await.into()),
             outcome => outcome,
         };

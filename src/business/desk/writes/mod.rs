@@ -126,7 +126,12 @@ impl Desk {
                         keys: keys.map(|key| book.short_key(key)).collect(),
                     })
                 }
-                Err(failure) => Err(Box::pin(self.explain(failure, &terms, &book)).await),
+                Err(mut failure) => {
+                    if self.fills_amounts(&terms, &book) {
+                        failure = failure.doubting_conflict();
+                    }
+                    Err(Box::pin(self.explain(failure, &terms, &book)).await)
+                }
             }
         });
         Ok(written.await?)
