@@ -329,6 +329,29 @@ fn a_killed_import_leaves_no_row_without_its_value() {
 }
 
 #[test]
+fn a_row_in_an_open_agreement_gets_no_second_number() {
+    let ledger = Ledger::of("alice");
+    ledger.done("client add partner");
+    ledger.write(
+        "rulebook.toml",
+        "edition = 2\n[spaces.tickets]\nowner = 'alice'\nkey = '{number}'\n\
+         fields.number = { type = 'integer', default = 'next' }\nfields.text = 'text'",
+    );
+    ledger.done("rulebook propose rulebook.toml");
+    let import = "import rows.csv --with alice/partner --prefix tickets/";
+
+    ledger.write("rows.csv", "text\nleak\n");
+    let id = ledger.done(import);
+    let output = ledger.place.run(&Ledger::words(import));
+    let said = err(&output);
+    assert!(!output.status.success(), "{said}");
+    assert!(said.contains(id.trim()), "{said}");
+
+    ledger.write("rows.csv", "text\nnoise\n");
+    assert_ne!(ledger.done(import), id);
+}
+
+#[test]
 fn rows_are_proposed_together_or_not_at_all() {
     let ledger = Ledger::of("alice");
     ledger.done("client add partner");

@@ -7,14 +7,16 @@
 //! created with the same values may or may not be that row's, so only the caller can decide that.
 //!
 //! Invariants:
-//! - Importing a file again creates no second record for a row. Enforced by `give_key`.
+//! - Importing a file again creates no second record for a row, even while the first is only
+//!   proposed. Enforced by `give_key`.
 
 use std::collections::{BTreeMap, VecDeque, btree_map};
 
 use bytes::Bytes;
 use consortium_client::entries::{self, Content};
 use consortium_client::unstable::derived_records;
-use consortium_records::{Transaction, Update};
+use consortium_crypto::Digest;
+use consortium_records::{Condition, Transaction, Update};
 use consortium_rulebook::{Derivation, Field, Space};
 use consortium_sheets::{Entry, comparable, is_same_value};
 
@@ -35,6 +37,16 @@ struct Series {
     next: u64,
     /// The first versions of those that no row stands for yet, by their [`fingerprint`].
     unclaimed: BTreeMap<Vec<u8>, VecDeque<entries::Entry>>,
+    /// Those that the company has proposed, by their [`fingerprint`].
+    proposed: BTreeMap<Vec<u8>, Vec<Proposed>>,
+}
+
+/// A record that has taken its number, but is still waiting in an open agreement.
+struct Proposed {
+    agreement: Digest,
+    key: Bytes,
+    /// The whole record, unless the agreement does not open. It may then have any private values.
+    value: Option<Bytes>,
 }
 
 impl Judge {
@@ -90,6 +102,15 @@ impl Judge {
             return Ok(None);
         }
 
+        // A new number would make it a second record once both agreements are accepted.
+        if let Some(Proposed { agreement, key, .. }) = series.proposal_of(space, &row.value) {
+            return Ok(Some(format!(
+                "it has the values of '{}' in the open agreement {agreement}. If it is a new \
+                 record, state its number",
+                key.escape_ascii()
+            )));
+        }
+
         // Like an exported row without a version, it must not replace a record that takes its key.
         row.key = [&stem, series.next.to_string().as_bytes()].concat();
         row.exported_version = Some(0);
@@ -134,7 +155,55 @@ impl Judge {
                 .make_contiguous()
                 .sort_by_key(|record| record.key.len());
         }
-        Ok(Series { next, unclaimed })
+        Ok(Series {
+            next,
+            unclaimed,
+            proposed: Box::pin(self.proposed_in(space, stem)).await?,
+        })
+    }
+
+    /// Returns the new records of a series in the company's open agreements.
+    async fn proposed_in(
+        &self,
+        space: &Space,
+        stem: &Bytes,
+    ) -> Result<BTreeMap<Vec<u8>, Vec<Proposed>>, Error> {
+        let mut proposed = BTreeMap::<_, Vec<_>>::new();
+        let agreements = match self.entries.own_proposals().await {
+            // A token for a prefix cannot list agreements.
+            Err(entries::Error::Read(error)) if error.is_proof_withheld() => Vec::new(),
+            agreements => agreements?,
+        };
+
+        for agreement in agreements {
+            let terms = &agreement.transaction;
+            let is_new = |key: &Bytes| {
+                let is_in_series = split_number(key).is_some_and(|(own, _)| own == stem);
+                is_in_series
+                    && terms
+                        .conditions
+                        .contains(&(key.clone(), Condition::Version(0)))
+            };
+            if !terms.changes.iter().any(|(key, _)| is_new(key)) {
+                continue;
+            }
+
+            let opened = Box::pin(self.entries.open_agreement(&agreement)).await.ok();
+            let shown = opened.as_ref().unwrap_or(&agreement);
+            for (key, value) in &shown.transaction.changes {
+                if let Some(value) = value
+                    && is_new(key)
+                {
+                    let alike = proposed.entry(fingerprint(space, value)).or_default();
+                    alike.push(Proposed {
+                        agreement: agreement.id,
+                        key: key.clone(),
+                        value: opened.is_some().then(|| value.clone()),
+                    });
+                }
+            }
+        }
+        Ok(proposed)
     }
 
     /// Returns the `value` of a row for `key` with the derived fields of `record` that it lacks.
@@ -173,6 +242,13 @@ impl Judge {
 }
 
 impl Series {
+    /// Returns a proposed record that may have the values of `row`.
+    fn proposal_of(&self, space: &Space, row: &[u8]) -> Option<&Proposed> {
+        let is_same = |value: &Bytes| is_same_value(&filled_from(space, row, value), value);
+        let mut alike = self.proposed.get(&fingerprint(space, row))?.iter();
+        alike.find(|record| record.value.as_ref().is_none_or(is_same))
+    }
+
     /// Removes the first record that has the values of `row`, and returns its key. A field that we
     /// cannot read may have had any value, for example before it was erased.
     fn claim(&mut self, space: &Space, row: &[u8]) -> Option<Bytes> {

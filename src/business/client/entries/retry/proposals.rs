@@ -109,6 +109,47 @@ impl Entries {
         self.pending(action.map_err(Error::invalid))
     }
 
+    /// Returns the open agreements that the client's company has proposed, without their updates.
+    /// There are none if its key has no name. Unstable.
+    ///
+    /// # Errors
+    /// Fails like [`Entries::list`].
+    #[cfg(feature = "confidential")]
+    pub async fn own_proposals(&self) -> Result<Vec<consortium_records::Agreement>, Error> {
+        use crate::confidential::ConfidentialError;
+
+        let name = match Box::pin(self.writer()?.own_name()).await {
+            Err(Error::Confidential(ConfidentialError::UnknownName { .. })) => {
+                return Ok(Vec::new());
+            }
+            name => name?,
+        };
+        let Some(company) = name.member() else {
+            return Ok(Vec::new());
+        };
+        let query = Query::Agreements {
+            member: company.to_owned(),
+            from: Bytes::new(),
+            limit: consortium_records::LIMIT_MAX,
+        };
+
+        let origin = self.ledger_reader().origin();
+        let mut own = Vec::new();
+        let mut next = Some(origin.page(query).await?);
+        while let Some(page) = next {
+            for agreement in &page.answer.agreements {
+                let proposer = agreement.proposer.signer.as_deref().unwrap_or_default();
+                if proposer.split('/').next() == Some(company)
+                    && agreement.state_at(page.time_us) == AgreementState::Open
+                {
+                    own.push(agreement.clone());
+                }
+            }
+            next = origin.page_after(&page).await?;
+        }
+        Ok(own)
+    }
+
     /// Makes a proposal require the present versions of the keys that it changes without a
     /// condition. Any other `operation` is returned as it is.
     ///
