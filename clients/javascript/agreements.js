@@ -27,16 +27,16 @@ export class Agreements {
     return this.#session.write("propose", fields, options);
   }
 
-  /** @param {string} agreement @param {unknown[]} surplus */
-  async accept(agreement, ...surplus) {
-    checkNoSurplus("accept(agreement)", surplus);
-    return this.#session.write("accept", { agreement });
+  /** @param {string} agreement @param {WriteOptions} [options] @param {unknown[]} surplus */
+  async accept(agreement, options, ...surplus) {
+    checkCall("accept(agreement", ["id"], options, surplus);
+    return this.#session.write("accept", { agreement }, options);
   }
 
-  /** @param {string} agreement @param {unknown[]} surplus */
-  async acceptUpdate(agreement, ...surplus) {
-    checkNoSurplus("acceptUpdate(agreement)", surplus);
-    return this.#session.write("accept", { agreement, allowsUpdate: true });
+  /** @param {string} agreement @param {WriteOptions} [options] @param {unknown[]} surplus */
+  async acceptUpdate(agreement, options, ...surplus) {
+    checkCall("acceptUpdate(agreement", ["id"], options, surplus);
+    return this.#session.write("accept", { agreement, allowsUpdate: true }, options);
   }
 
   /** @param {string} agreement @param {WriteOptions} [options] @param {unknown[]} surplus */

@@ -500,9 +500,9 @@ export interface Agreements {
     options?: WriteOptions & { seconds?: number; title?: string },
   ): Promise<Receipt & { agreement: string }>;
   /** Accepts the agreement with this id. It is safe to repeat, and throws if the terms do not decrypt. */
-  accept(agreement: string): Promise<Accepted>;
+  accept(agreement: string, options?: WriteOptions): Promise<Accepted>;
   /** Like `accept`, but also accepts an agreement that has an `update`. */
-  acceptUpdate(agreement: string): Promise<Accepted>;
+  acceptUpdate(agreement: string, options?: WriteOptions): Promise<Accepted>;
   /** Closes an open agreement, as one of its parties or as its proposer. */
   reject(agreement: string, options?: WriteOptions): Promise<Written>;
   get(agreement: string): Promise<{ agreement: OpenedAgreement | null }>;

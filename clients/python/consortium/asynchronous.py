@@ -303,17 +303,19 @@ class AsyncClient:
             raise exception({"kind": "refused", "code": "already_executed", "message": message})
         return Proposed(self._connection, proposed)
 
-    async def accept(self, agreement: str) -> Accepted:
+    async def accept(self, agreement: str, *, id: str | None = None) -> Accepted:
         """Accepts an agreement. Raises `ConfidentialError` if its terms do not decrypt."""
-        accepted = await self._connection.call("accept", agreement=agreement)
+        accepted = await self._connection.call("accept", agreement=agreement, id=id)
         return Accepted(self._connection, accepted)
 
-    async def accept_update(self, agreement: str) -> Accepted:
+    async def accept_update(self, agreement: str, *, id: str | None = None) -> Accepted:
         """Like `accept`, but also accepts an agreement that has an `update`.
 
         It is a separate method so that a program which checks only `transaction` accepts no update.
         """
-        accepted = await self._connection.call("accept", agreement=agreement, allows_update=True)
+        accepted = await self._connection.call(
+            "accept", agreement=agreement, id=id, allows_update=True
+        )
         return Accepted(self._connection, accepted)
 
     async def reject(self, agreement: str, *, id: str | None = None) -> Written:

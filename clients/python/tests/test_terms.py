@@ -29,7 +29,7 @@ from consortium import (
     Written,
     answers,
 )
-from consortium.encoding import Reader
+from consortium.encoding import Reader, part
 from consortium.proofs import MALFORMED
 from consortium.tree import NestedNodes, Row
 
@@ -152,8 +152,11 @@ class Terms(Ledger):
         with self.failing("not_found"):
             bob.accept("00" * 32)
         self.assertEqual(bob.accept(proposed.agreement).waiting_for, ("carol",))
-        executed = carol.accept(proposed.agreement)
+        executed = carol.accept(proposed.agreement, id="accept-1")
         self.assertTrue(executed.is_executed)
+        self.assertTrue(carol.accept(proposed.agreement, id="accept-1").is_executed)
+        with self.failing("agreement"):
+            bob.accept(other.agreement, id="accept-2")
 
         self.assertEqual([it.signer for it in carol.history("orders/1")], ["alice,bob,carol"])
         found = carol.agreement(proposed.agreement)
@@ -246,6 +249,8 @@ class Terms(Ledger):
         alice, space = self.alice, "_private/alice/readers/"
         alice.create_space(space, "alice", readers=[])
         alice.put(space + "a", "a")
+        with self.failing("plain_value"):
+            alice.submit(b"\1" + part(space + "a") + part("secret"))
         with self.failing("no_reading_key"):
             alice.change_readers(space, add="dave")
         alice.change_readers(space, add="carol", from_now=True)

@@ -4,7 +4,9 @@ mod request;
 
 use consortium_client::api::{Submitted, Wait};
 use consortium_client::application::records::unstable::Rejection;
-use consortium_client::application::records::{Operation, Transaction};
+use consortium_client::application::records::{
+    AgreementState, Operation, Transaction, plain_private_key,
+};
 use consortium_client::crypto::Digest;
 use consortium_client::entries::{self, Entries, PendingWrite, Written};
 use consortium_client::{Bytes, Shown, failed_key_of, printable};
@@ -21,6 +23,8 @@ use crate::value::{Handle, Value, fields, map};
 struct Done {
     /// It is `None` for a retry whose first result has been pruned.
     submitted: Option<Submitted>,
+    /// What is known of the result without `submitted`.
+    earlier_result: Bytes,
     keys: Vec<Bytes>,
     is_key_unchecked: bool,
     unerased_by: Vec<String>,
@@ -111,7 +115,13 @@ async fn perform(
         Action::Accept {
             agreement,
             allows_update,
-        } => Box::pin(accept(connection, &entries, agreement, allows_update)).await,
+        } => match Box::pin(accept(connection, &entries, agreement, allows_update)).await {
+            Err(error) if id.is_some() && error.kind != "invalid" => {
+                let earlier = Box::pin(earlier_acceptance(connection, agreement)).await?;
+                earlier.ok_or(error)
+            }
+            accepted => accepted,
+        },
         Action::ReplaceRules { prefix, rule_set } => {
             let page = Box::pin(connection.client.space_rules(prefix.clone(), None)).await?;
             let operation = encode(&Operation::SetRules {
@@ -184,16 +194,25 @@ async fn submit(
     operation: Bytes,
     id: Option<&str>,
 ) -> Result<Done, Error> {
+    let has_plain_secret = plain_private_key(&operation).is_some();
     let client = &connection.client;
     let submitted = match id {
         Some(id) => {
             let keystore = keystore(connection.home.as_deref())?;
             let named = client.submit_named(&keystore, id, operation, Wait::Durable);
-            named.await?
+            named.await
         }
-        None => client.submit(operation, Wait::Durable).await?,
+        None => client.submit(operation, Wait::Durable).await,
     };
-    Done::of(submitted)
+
+    match submitted.map_err(Error::from) {
+        Ok(submitted) => Done::of(submitted),
+        // The Rust client has no code of its own for this refusal.
+        Err(error) if has_plain_secret && error.code == "invalid" => {
+            Err(Error::new("confidential", "plain_value", &error.message))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 async fn accept(
@@ -225,6 +244,32 @@ async fn accept(
             Err(naming_key(connection, &operation, error).await)
         }
     }
+}
+
+/// Returns the state of an agreement that this client's key has accepted already. The ledger
+/// records one acceptance for each party, so a retry needs that record instead of its id.
+async fn earlier_acceptance(connection: &Connection, id: Digest) -> Result<Option<Done>, Error> {
+    let page = connection.client.agreement(id).await?;
+    let Some(agreement) = page.answer.agreements.first() else {
+        return Ok(None);
+    };
+
+    let own_key = connection.client.public();
+    let parties = agreement.parties.iter();
+    let mut acceptances = parties.filter_map(|party| party.acceptance.as_ref());
+    if !acceptances.any(|stamp| stamp.client == own_key) {
+        return Ok(None);
+    }
+
+    let missing = Vec::from_iter(agreement.missing().map(ToString::to_string));
+    let mut result = format!("waiting for {}", missing.join(","));
+    if agreement.state == AgreementState::Executed {
+        result = "executed".into();
+    }
+    Ok(Some(Done {
+        earlier_result: result.into(),
+        ..Done::default()
+    }))
 }
 
 /// Makes later reads see the readers that `submitted` has set.
@@ -291,7 +336,7 @@ impl Done {
     fn result(&self) -> Bytes {
         let submitted = self.submitted.as_ref();
         let outcome = submitted.and_then(|submitted| submitted.result.as_ref());
-        outcome.map(result_bytes).unwrap_or_default()
+        outcome.map_or_else(|| self.earlier_result.clone(), result_bytes)
     }
 
     fn into_fields(self, receipt: Value) -> Vec<(String, Value)> {
@@ -311,6 +356,7 @@ impl From<Written> for Done {
     fn from(written: Written) -> Self {
         Self {
             submitted: written.submitted,
+            earlier_result: Bytes::new(),
             keys: written.keys,
             is_key_unchecked: written.is_key_unchecked,
             unerased_by: Vec::from_iter(written.unerased_by),

@@ -93,9 +93,7 @@ impl Options {
             return Err(Error::invalid("with an id, give `replaces` too"));
         }
         if id.is_some()
-            && let Action::CreateConfidential(..)
-            | Action::ChangeReaders(..)
-            | Action::Accept { .. } = action
+            && let Action::CreateConfidential(..) | Action::ChangeReaders(..) = action
         {
             return Err(Error::invalid(
                 "this call takes no id, because it is safe to repeat without one",
