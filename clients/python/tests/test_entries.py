@@ -89,8 +89,8 @@ class Entries(Ledger):
         cases = [
             ("mixed/n1", "1", "done"),
             ("mixed/once", "second", "fixed"),
-            ("mixed/n" + "k" * 2000, "1", "too_large"),
-            ("mixed/n3", "v" * 200_000, "too_large"),
+            ("mixed/n" + "k" * 2000, "1", "invalid"),
+            ("mixed/n3", "v" * 200_000, "invalid"),
             ("mixed/people1", "Ann", "done"),
             ("mixed/People1", "Ann", "undeclared"),
             ("_private/alice/mixed/1", "Ann", "done"),
