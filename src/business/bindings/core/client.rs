@@ -40,7 +40,7 @@ struct Member {
     credentials: Credentials,
 }
 
-/// What the program knows of its ledger.
+/// How the program identifies its ledger.
 enum Ledger {
     Genesis(Box<Genesis>),
     Chain(Digest),

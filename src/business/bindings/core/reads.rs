@@ -30,7 +30,7 @@ pub(crate) enum Read {
     Agreements(String),
 }
 
-/// What a read of entries asks about its key or prefix.
+/// The options of a read of one key or prefix.
 pub(crate) enum EntryRead {
     Entry,
     Totals,

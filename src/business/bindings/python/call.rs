@@ -68,7 +68,7 @@ impl Call {
         Ok(Self(ProcessLocal::new(Running { task, slot })))
     }
 
-    /// Blocks until the call has ended. If a signal handler raises an exception, the call goes on.
+    /// Blocks until the call has ended. It continues if a signal handler raises an exception.
     fn wait(&self, py: Python<'_>) -> PyResult<()> {
         let slot = &self.0.get()?.slot;
         while !py.detach(|| slot.wait(SIGNAL_INTERVAL)) {

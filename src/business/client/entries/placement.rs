@@ -1,4 +1,4 @@
-//! What a bulk write needs in order to compare its values with the ledger as that stores them.
+//! Lets a bulk write compare its values with their stored form in the ledger.
 
 use bytes::Bytes;
 use consortium_records::Version;

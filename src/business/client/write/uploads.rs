@@ -44,7 +44,7 @@ struct Waiting {
     reply: oneshot::Sender<Result<Holders, ClientError>>,
 }
 
-/// Who has stored an upload.
+/// The members that have stored an upload.
 #[derive(Clone, Default)]
 pub(super) struct Holders {
     /// How many more members must store it.

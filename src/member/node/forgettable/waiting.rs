@@ -43,7 +43,7 @@ pub enum Uploader {
     Earlier,
 }
 
-/// What is known of one upload.
+/// The state of one upload.
 pub(super) struct Upload {
     /// The number of its file.
     pub(super) number: u64,

@@ -39,7 +39,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// down loses them.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// What the committee is asked.
+/// A question to the committee about an erasable value.
 enum Question {
     /// Who vouches for the value of a transaction? We pass it on if we have it.
     Claim(Claim, Option<Salted>),

@@ -29,7 +29,7 @@ pub(crate) enum Write {
     TrustSpace(Bytes),
 }
 
-/// What a write does.
+/// The kind of a write, with its arguments.
 pub(crate) enum Action {
     Write(Bytes, Bytes),
     Set(FieldSet),

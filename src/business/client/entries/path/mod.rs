@@ -97,7 +97,7 @@ impl Request {
     /// Returns the request for an encoded `operation`.
     pub(super) fn new(entries: &Entries, operation: Bytes, wait: Wait) -> Self {
         Self {
-            // What a write reads must be current and complete.
+            // The facts for a write must be current and complete.
             entries: Entries {
                 at: None,
                 fetching: Fetching::All,

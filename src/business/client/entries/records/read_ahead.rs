@@ -19,7 +19,7 @@ const SPACES_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct PlannedSpaces(Mutex<BTreeMap<Bytes, bool>>);
 
-/// What a plan will probably read besides the rulebook.
+/// The facts that a plan will probably need besides the rulebook.
 pub(in crate::entries) struct Guess {
     /// The first record that the write replaces.
     pub(in crate::entries) record: Option<Bytes>,
