@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::is_signer_name;
 use consortium_records::unstable::DERIVED_MARK;
 use consortium_records::{Declarations, DeclaredFields, PARTS_FIELD};
 
@@ -43,6 +44,7 @@ pub struct Rulebook {
     pub(crate) title: Option<String>,
     pub(crate) time_zone: Option<String>,
     pub(crate) members: BTreeSet<String>,
+    pub(crate) has_partners: bool,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) spaces: Vec<Space>,
     /// The entries that exist in all test cases.
@@ -104,10 +106,24 @@ impl Rulebook {
         self.time_zone.as_deref()
     }
 
-    /// Returns the companies that the file names as an owner, writer or reader, or in `members`.
-    /// They are the values of a field of the type `member`.
+    /// Returns the companies that the file names as an owner, writer or reader, in `members` or in
+    /// a group.
     pub fn members(&self) -> &BTreeSet<String> {
         &self.members
+    }
+
+    /// Returns whether a field of the type `member` can name any company of the ledger, and not
+    /// only [`Rulebook::members`].
+    pub fn has_partners(&self) -> bool {
+        self.has_partners
+    }
+
+    /// Returns whether `field`, whose type is `member`, can name `company` if the ledger has it.
+    pub fn can_name(&self, field: &Field, company: &str) -> bool {
+        match field.companies.list(&self.members) {
+            Some(companies) => companies.contains(company),
+            None => is_signer_name(company),
+        }
     }
 
     /// Returns the names by which people know the companies, as far as the file states them.

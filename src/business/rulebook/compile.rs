@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use consortium_rules::is_deceptive;
 
 use crate::book::Edition;
-use crate::field::{Field, Kind};
+use crate::field::{Companies, Field, Kind};
 use crate::key::KeyTemplate;
 use crate::kind::{Definition, Form};
 use crate::space::Space;
@@ -221,9 +221,18 @@ impl Compiler<'_> {
         rules
     }
 
-    /// Returns the name of the space that `field` of `record` refers to, and the condition that the
-    /// entry exists.
+    /// Returns the place that must have what `field` of `record` names, and the condition that it
+    /// does. Only a new value is checked, so a company that leaves freezes no record.
     fn reference(&self, record: &str, field: &Field) -> Option<(&str, String)> {
+        // The readers who check a private field cannot tell which companies the ledger had.
+        if field.companies == Companies::Any && !field.is_private() {
+            let exists = format!("company({record}.{})", field.name);
+            return Some((
+                "the list of companies",
+                unless_absent(record, field, &exists),
+            ));
+        }
+
         let target = self.target(&field.kind)?;
         let prefix = literal(&String::from_utf8_lossy(&target.prefix));
         let exists = format!("after({prefix} + {record}.{}) != null", field.name);
@@ -233,7 +242,7 @@ impl Compiler<'_> {
     /// Returns the condition that `field` of `record` has its type, and is present if it must be.
     fn fits(&self, record: &str, field: &Field) -> String {
         let value = format!("{record}.{}", field.name);
-        let has_type = Definition::of(&field.kind, &value, self.members).test;
+        let has_type = self.definition(field, &value).test;
         if field.is_optional {
             unless_absent(record, field, &has_type)
         } else {
@@ -241,8 +250,12 @@ impl Compiler<'_> {
         }
     }
 
+    fn definition(&self, field: &Field, value: &str) -> Definition {
+        Definition::of(&field.kind, value, field.companies.list(self.members))
+    }
+
     fn type_message(&self, label: &str, field: &Field) -> String {
-        let expected = Definition::of(&field.kind, label, self.members).expected;
+        let expected = self.definition(field, label).expected;
         detailed_or(
             format!("{label} must be {expected}"),
             format!("{label} must be one of the values in the rulebook"),

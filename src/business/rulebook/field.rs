@@ -1,6 +1,6 @@
 //! The typed fields of a space's records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use crate::kind::Kind;
 
@@ -12,6 +12,8 @@ pub struct Field {
     pub name: String,
     /// The type of the field's values.
     pub kind: Kind,
+    /// The companies that it can name, if its type is [`Kind::Member`].
+    pub companies: Companies,
     /// Whether the field may be absent or `null`.
     pub is_optional: bool,
     /// Whether the field cannot change once it has a value. The fields of the key are fixed.
@@ -37,6 +39,29 @@ pub struct Field {
     pub(crate) states_readers: bool,
 }
 
+/// The values of a field of the type `member`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Companies {
+    /// The companies that the file names, which are [`Rulebook::members`](crate::Rulebook::members).
+    Named,
+    /// The companies of one group.
+    Group(BTreeSet<String>),
+    /// Any member or partner of the ledger, even if it joins after the rulebook.
+    Any,
+}
+
+impl Companies {
+    /// Returns the names that are allowed in a file that has these `named` companies, or `None` if
+    /// only the ledger knows them.
+    pub fn list<'a>(&'a self, named: &'a BTreeSet<String>) -> Option<&'a BTreeSet<String>> {
+        match self {
+            Self::Named => Some(named),
+            Self::Group(companies) => Some(companies),
+            Self::Any => None,
+        }
+    }
+}
+
 /// The source of a value that a writer need not state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -57,6 +82,7 @@ impl Field {
         Self {
             name: name.into(),
             kind,
+            companies: Companies::Named,
             is_optional: false,
             is_fixed: false,
             description: None,

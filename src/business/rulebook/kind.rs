@@ -43,7 +43,7 @@ pub enum Kind {
     Time,
     /// One of these strings.
     Choice(Vec<String>),
-    /// One of [`Rulebook::members`](crate::Rulebook::members).
+    /// The name of one of the field's [`Companies`](crate::Companies).
     Member,
     /// The key of an entry in another space, without that space's prefix.
     Reference {
@@ -120,8 +120,9 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// Returns the rule for the expression `x`, in a rulebook with these `members`.
-    pub(crate) fn of(kind: &Kind, x: &str, members: &BTreeSet<String>) -> Self {
+    /// Returns the rule for the expression `x`. `members` are the values of the type `member`, if
+    /// the rulebook limits them.
+    pub(crate) fn of(kind: &Kind, x: &str, members: Option<&BTreeSet<String>>) -> Self {
         let row = |expected: &str, test| Self {
             expected: expected.into(),
             test,
@@ -161,10 +162,13 @@ impl Definition {
                 &format!("one of {}", choices.join(", ")),
                 format!("{x} in {}", list(choices)),
             ),
-            Kind::Member => {
-                let choices = members.iter().cloned().collect();
-                Self::of(&Kind::Choice(choices), x, members)
-            }
+            Kind::Member => match members {
+                Some(names) => Self::of(&Kind::Choice(names.iter().cloned().collect()), x, None),
+                None => row(
+                    "the name of a company",
+                    format!("{x} != \"\" && !{x}.contains(\"/\") && {is_text}"),
+                ),
+            },
             Kind::Reference { space } => {
                 row(&format!("text that names a record of {space}"), is_text)
             }
@@ -198,7 +202,7 @@ impl fmt::Display for Kind {
                 write!(f, "a list of lines with {}", names.join(", "))
             }
             Self::Text | Self::Integer | Self::Decimal { .. } | Self::Boolean | Self::Choice(_) => {
-                f.write_str(&Definition::of(self, "", &BTreeSet::new()).expected)
+                f.write_str(&Definition::of(self, "", None).expected)
             }
         }
     }

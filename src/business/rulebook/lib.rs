@@ -39,7 +39,7 @@ pub use self::derive::{
 };
 pub use self::error::Error;
 pub use self::export::{ExportError, export};
-pub use self::field::{Derivation, Field};
+pub use self::field::{Companies, Derivation, Field};
 pub use self::finished::Finished;
 pub use self::key::KeyTemplate;
 pub use self::kind::{Form, Kind, has_kind};

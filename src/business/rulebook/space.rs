@@ -1,6 +1,7 @@
 //! A space as a rulebook declares it, and the check of a value against its types.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_confidential::PRIVATE;
@@ -17,7 +18,7 @@ use crate::field::{Field, title_of};
 use crate::finished::Finished;
 use crate::key::KeyTemplate;
 use crate::private::{Group, PrivateRule};
-use crate::read::TestCase;
+use crate::read::{Groups, TestCase};
 
 /// A space with its settings, fields and rules.
 #[derive(Clone, Debug)]
@@ -80,6 +81,8 @@ pub struct Space {
     pub(crate) formulas: Vec<Formula>,
     /// The totals that the members keep on behalf of this space.
     pub(crate) kept_totals: Vec<Total>,
+    /// The groups of companies of the whole file, which types and rules can name.
+    pub(crate) company_groups: Arc<Groups>,
     pub(crate) is_deletable: bool,
     pub(crate) cases: Vec<TestCase>,
     pub(crate) line: usize,

@@ -58,6 +58,12 @@ pub trait Context {
     /// can be any text. See [`names_signer`].
     fn signed(&self, name: &str) -> bool;
 
+    /// Returns whether the ledger has a member or a partner called `name`. Any name could be
+    /// admitted, so a context without a ledger, such as a test case, accepts all.
+    fn is_company(&self, _name: &str) -> bool {
+        true
+    }
+
     /// Returns what `key` held before the transaction. The key has 1 to 1,024 bytes.
     ///
     /// # Errors

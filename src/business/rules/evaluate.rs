@@ -49,7 +49,7 @@ impl<'a> Evaluator<'a> {
         heap.reset(literals, revision);
         match revision {
             Revision::First => steps.allow_write(context.old_value().bytes()),
-            Revision::Second | Revision::Third => {
+            Revision::Second | Revision::Third | Revision::Fourth => {
                 steps.allow_second_write(context.old_value().bytes())
             }
         }
@@ -183,6 +183,11 @@ impl<'a> Evaluator<'a> {
             (Unary::Signed, Value::String(name)) => {
                 self.steps.spend_bytes(name.len())?;
                 Ok(Value::Bool(self.context.signed(self.heap.str(name))))
+            }
+            (Unary::Company, Value::String(name)) => {
+                self.steps.spend(REPEATED_LOOKUP)?;
+                self.steps.spend_bytes(name.len())?;
+                Ok(Value::Bool(self.context.is_company(self.heap.str(name))))
             }
             (Unary::Get | Unary::After, Value::String(key)) => self.look_up(function, key),
             (Unary::Written, Value::String(key)) => self.written(key),

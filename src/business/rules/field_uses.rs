@@ -62,7 +62,7 @@ fn uses_context(node: &Node) -> bool {
         || matches!(
             node,
             Node::Unary(
-                Unary::Signed | Unary::Get | Unary::After | Unary::Written,
+                Unary::Signed | Unary::Company | Unary::Get | Unary::After | Unary::Written,
                 _
             )
         );

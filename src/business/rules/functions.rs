@@ -228,6 +228,7 @@ fn unary_name(function: Unary) -> &'static &'static str {
         Unary::String => &"string()",
         Unary::Dyn => &"dyn()",
         Unary::Signed => &"signed()",
+        Unary::Company => &"company()",
         Unary::Get => &"get()",
         Unary::After => &"after()",
         Unary::Written => &"written()",

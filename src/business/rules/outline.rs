@@ -207,7 +207,7 @@ fn is_constant(node: &Node) -> bool {
         Node::Input(_)
             | Node::Variable(..)
             | Node::Unary(
-                Unary::Signed | Unary::Get | Unary::After | Unary::Written,
+                Unary::Signed | Unary::Company | Unary::Get | Unary::After | Unary::Written,
                 _
             )
     );

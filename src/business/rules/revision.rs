@@ -16,9 +16,11 @@ pub enum Revision {
     /// The language of format 6, with `round`, `date`, `addDays` and `written`. It only lets more
     /// rules compile, so the ledger need not record whether a set has this revision or the second.
     Third,
+    /// The language of format 7, with `company`. It also only lets more rules compile.
+    Fourth,
 }
 
 impl Revision {
     /// The revision that new ledgers use.
-    pub const NEWEST: Self = Self::Third;
+    pub const NEWEST: Self = Self::Fourth;
 }

@@ -84,6 +84,11 @@ impl Rule {
         self.root.mentions(&[Input::Height])
     }
 
+    /// Returns whether the rule calls `company`, which only the members can answer.
+    pub fn uses_companies(&self) -> bool {
+        self.root.calls(Unary::Company)
+    }
+
     /// Returns whether the rule drops the remainder of a division with a stored number, although
     /// its author has not converted that number to an integer.
     pub fn divides_amount(&self) -> bool {
@@ -344,6 +349,7 @@ impl RuleSet {
             .or_else(|| Self::from_bytes(bytes, Revision::Second))
             .or_else(|| Self::from_large_bytes(bytes, Revision::Second))
             .or_else(|| Self::from_large_bytes(bytes, Revision::Third))
+            .or_else(|| Self::from_large_bytes(bytes, Revision::Fourth))
     }
 
     /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.

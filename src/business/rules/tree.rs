@@ -93,6 +93,7 @@ pub(crate) enum Unary {
     String,
     Dyn,
     Signed,
+    Company,
     Get,
     After,
     Written,
@@ -179,6 +180,12 @@ impl Node {
     pub(crate) fn divides(&self) -> bool {
         matches!(self, Self::Binary(Binary::Divide | Binary::Remainder, _))
             || self.children().iter().any(Self::divides)
+    }
+
+    /// Returns whether the expression calls `function`.
+    pub(crate) fn calls(&self, function: Unary) -> bool {
+        matches!(self, Self::Unary(called, _) if *called == function)
+            || self.children().iter().any(|child| child.calls(function))
     }
 
     /// Returns whether the expression mentions one of `inputs`.

@@ -127,7 +127,7 @@ impl Rulebook {
         for name in self
             .labels
             .keys()
-            .filter(|name| !self.members.contains(*name))
+            .filter(|name| !self.has_partners && !self.members.contains(*name))
         {
             report.warnings.push(Finding {
                 line: 1,

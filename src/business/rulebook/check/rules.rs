@@ -46,6 +46,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         if rule.divides_amount() {
             notes.mistakes.push(warnings::DROPS_REMAINDER.into());
         }
+        notes.mistakes.extend(group_as_signer(space, &signers));
         notes.doubts.extend(signer_doubts(book, &signers));
         let simplified = simplify(space, rule);
         let mistakes = simplified.iter().flat_map(|found| &found.mistakes);
@@ -119,6 +120,15 @@ fn problem(
     })
 }
 
+/// Reports a group that a rule takes for a signer. Any member could admit a partner of that name.
+fn group_as_signer(space: &Space, names: &[&str]) -> Option<String> {
+    let mut companies = names.iter().filter_map(|name| name.split('/').next());
+    let group = companies.find(|name| space.company_groups.contains_key(*name))?;
+    Some(format!(
+        "takes the group {group} for a signer. Write {group}.exists(c, signed(c)), or use all"
+    ))
+}
+
 fn signer_doubts(book: &Rulebook, names: &[&str]) -> Vec<String> {
     let mut doubts = Vec::new();
     for name in names {
@@ -142,7 +152,8 @@ fn read_warnings(book: &Rulebook, space: &Space, rule: &Rule, reads: &[&Read]) -
     for read in reads {
         let target = book.space_of(&read.prefix);
         let protection = target.map(|target| Protection {
-            is_open: target.settings.writers.contains(&Who::Everybody),
+            is_open: target.settings.writers.contains(&Who::Everybody)
+                && target.writer_fields.is_empty(),
             hides_values: !target.is_enforced(),
         });
         let prefix = String::from_utf8_lossy(&read.prefix);

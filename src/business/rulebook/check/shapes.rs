@@ -250,7 +250,10 @@ impl<'a> Analysis<'a> {
     fn declared(&self, field: &'a Field, is_stored: bool) -> Shapes<'a> {
         let exactly = |text: &'a String| Shape::Text(Some(text));
         let mut shapes = match Form::of(&field.kind) {
-            _ if field.kind == Kind::Member => self.book.members.iter().map(exactly).collect(),
+            _ if field.kind == Kind::Member => match field.companies.list(&self.book.members) {
+                Some(companies) => companies.iter().map(exactly).collect(),
+                None => vec![Shape::Text(None)],
+            },
             Form::Text => vec![Shape::Text(None)],
             Form::Choice(choices) => choices.iter().map(exactly).collect(),
             Form::Date => vec![Shape::Date],

@@ -9,7 +9,7 @@ use consortium_rules::LARGE_RULES_BYTES_MAX;
 use consortium_rules::unstable::{FreeName, free_names};
 
 use super::SpaceTotal;
-use crate::compile::literal;
+use crate::compile::{list, literal};
 use crate::field::{Field, Kind};
 use crate::space::Space;
 
@@ -169,6 +169,9 @@ impl<'a> Names<'a> {
         let is_declared = space.field(first).is_some() || space.total(first).is_some();
         if is_declared && (purpose == Purpose::Formula || !BUILT_IN.contains(&first)) {
             return self.follow(place, words, purpose, found);
+        }
+        if let Some(companies) = space.company_groups.get(first) {
+            return Ok((list(companies), 1));
         }
         if !BUILT_IN.contains(&first) {
             return Err(space.no_such_field(first));

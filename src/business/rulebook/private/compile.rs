@@ -10,7 +10,7 @@ use consortium_rules::RuleSet;
 
 use super::Group;
 use crate::compile::{Generated, RuleKind, detailed_or, is_absent, list, literal};
-use crate::field::{Field, Kind};
+use crate::field::{Companies, Field, Kind};
 use crate::space::Space;
 
 /// The message of the last generated rule of a space with private fields.
@@ -43,7 +43,8 @@ pub(crate) fn public_fields(space: &Space) -> Generated {
 
 /// Returns whether [`members`] checks the type of `field`.
 pub(crate) fn is_required_member(field: &Field) -> bool {
-    field.kind == Kind::Member && !field.is_optional && !field.is_private()
+    let is_named_member = field.kind == Kind::Member && field.companies == Companies::Named;
+    is_named_member && !field.is_optional && !field.is_private()
 }
 
 /// Returns one rule for all required members. With a rule for each, the names of 50 companies would

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use consortium_records::FIELD_PARTIES_MAX;
 
+use super::companies::Groups;
 use super::derived;
 use super::item::{Item, Table};
 use super::labels::FIELD_SETTINGS;
 use super::settings::NAME_BYTES_MAX;
 use crate::error::{Error, suggestion};
-use crate::field::{Field, Kind};
+use crate::field::{Companies, Field, Kind};
 use crate::key::KeyTemplate;
 use crate::kind::{Form, NAMED_KINDS};
 use crate::space::Space;
@@ -38,6 +39,7 @@ pub(super) fn add_fields(
 ) -> Result<(), Error> {
     let reader = Reader {
         spaces,
+        groups: &space.company_groups,
         is_in_lines: false,
     };
     let fields = table.read("fields", |item| reader.fields(item))?;
@@ -49,6 +51,7 @@ pub(super) fn add_fields(
 #[derive(Clone, Copy)]
 struct Reader<'a> {
     spaces: &'a [Item<'a>],
+    groups: &'a Groups,
     is_in_lines: bool,
 }
 
@@ -78,7 +81,10 @@ impl Reader<'_> {
     fn field(self, item: Item<'_>) -> Result<Field, Error> {
         let name = name(item)?;
         if item.value().is_str() {
-            return Ok(Field::new(name, named_type(item)?));
+            return Ok(Field {
+                companies: self.companies(Some(item)),
+                ..Field::new(name, self.named_type(item)?)
+            });
         }
         if !item.value().is_table() {
             return Err(item.must_be("a type such as \"text\", or a table such as { one_of = [] }"));
@@ -107,6 +113,7 @@ impl Reader<'_> {
         }
 
         Ok(Field {
+            companies: self.companies(table.get("type")),
             states_readers: !readers.is_empty() || table.flag("public")?,
             readers,
             is_erasable,
@@ -128,7 +135,7 @@ impl Reader<'_> {
         };
 
         let kind = match item.name() {
-            "type" => named_type(item)?,
+            "type" => self.named_type(item)?,
             "one_of" => choices(item)?,
             "refers_to" => self.reference(item)?,
             _ if self.is_in_lines => return Err(item.key_error("a line cannot contain lines")),
@@ -150,6 +157,30 @@ impl Reader<'_> {
                 places: Some(places.integer(0, PLACES_MAX)?),
             }),
             (Some(places), _) => Err(places.key_error("only the type decimal has places")),
+        }
+    }
+
+    /// Reads a type that is one word. The name of a group is the type `member`, limited to it.
+    fn named_type(self, item: Item<'_>) -> Result<Kind, Error> {
+        let name = item.string()?;
+        if self.groups.contains_key(name) {
+            return Ok(Kind::Member);
+        }
+
+        let found = NAMED_KINDS.into_iter().find(|(known, _)| *known == name);
+        found.map(|(_, kind)| kind).ok_or_else(|| {
+            let mut known = Vec::from(NAMED_KINDS.map(|(known, _)| known));
+            known.extend(self.groups.keys().map(String::as_str));
+            let advice = suggestion(name, known);
+            item.error(&format!("unknown type '{name}': {advice}"))
+        })
+    }
+
+    fn companies(self, named_type: Option<Item<'_>>) -> Companies {
+        let name = named_type.and_then(|item| item.value().as_str());
+        match name.and_then(|name| self.groups.get(name)) {
+            Some(group) => Companies::Group(group.clone()),
+            None => Companies::Named,
         }
     }
 
@@ -182,15 +213,6 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(is_allowed)
         && name.len() <= NAME_BYTES_MAX
         && !KEYWORDS.contains(&name)
-}
-
-fn named_type(item: Item<'_>) -> Result<Kind, Error> {
-    let name = item.string()?;
-    let found = NAMED_KINDS.into_iter().find(|(known, _)| *known == name);
-    found.map(|(_, kind)| kind).ok_or_else(|| {
-        let advice = suggestion(name, NAMED_KINDS.map(|(known, _)| known));
-        item.error(&format!("unknown type '{name}': {advice}"))
-    })
 }
 
 fn readers(item: Item<'_>) -> Result<Vec<String>, Error> {

@@ -5,6 +5,7 @@
 
 mod actions;
 mod cases;
+mod companies;
 mod derived;
 mod fields;
 mod finished;
@@ -18,14 +19,14 @@ mod totals;
 mod writers;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use consortium_blocks::is_signer_name;
-use consortium_records::Who;
 use consortium_records::unstable::TOTALS_MAX;
 use consortium_rules::is_deceptive;
 use toml::de::DeTable;
 
 pub(crate) use self::cases::{Step, TestCase, Values};
+pub(crate) use self::companies::Groups;
 use self::item::{Item, Table};
 pub(crate) use self::settings::{MODES, NAME_BYTES_MAX, UNITS, default_prefix};
 use crate::book::Edition;
@@ -33,7 +34,7 @@ use crate::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 use crate::compile::Compiler;
 use crate::derive::Names;
 use crate::error::Error;
-use crate::space::{Space, owners};
+use crate::space::Space;
 
 /// The most writes in the test cases of a file. Each can cost as much as an operation.
 const CASES_MAX: usize = 256;
@@ -54,16 +55,21 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         return Err(Error::at(text, offset, &message));
     }
 
-    let document = DeTable::parse(text).map_err(|error| {
+    let mut document = DeTable::parse(text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         Error::at(text, offset, error.message())
     })?;
+    let groups = Arc::new(companies::groups(&Table::new(text, document.get_ref()))?);
+    companies::replace_groups(document.get_mut(), &groups);
+
     let top = Table::new(text, document.get_ref());
     let top = top.only(&[
         "edition",
         "title",
         "time_zone",
         "members",
+        "partners",
+        "groups",
         "labels",
         "spaces",
         "case_state",
@@ -71,7 +77,7 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
 
     let edition = top.read("edition", edition)?.unwrap_or_default();
     let items = top.entries("spaces")?;
-    let mut spaces = declared_spaces(&items)?;
+    let mut spaces = declared_spaces(&items, &groups)?;
     if let Some((index, reason)) = crate::documents::find_obstacle(&spaces) {
         return Err(items[index].key_error(&reason));
     }
@@ -80,7 +86,15 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
     let zone = zone.unwrap_or_else(|| time_zone::UTC.into());
     derived::link(&items, &mut spaces, edition, &zone)?;
 
-    let members = members(&top, &spaces)?;
+    let has_partners = top.flag("partners")?;
+    for (item, space) in items.iter().zip(&mut spaces) {
+        companies::check_names(space, *item)?;
+        if has_partners {
+            companies::open_to_partners(&mut space.fields);
+        }
+    }
+
+    let members = companies::named(&top, &groups, &spaces)?;
     compile(&items, &mut spaces, &members, edition, &zone)?;
 
     labels::add(&items, &mut spaces)?;
@@ -100,6 +114,7 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         case_state: case_state.unwrap_or_default(),
         labels: labels::Siblings::new(&members).all(&top)?,
         members,
+        has_partners,
         spaces,
     })
 }
@@ -129,7 +144,7 @@ pub(crate) fn is_invisible(character: char) -> bool {
     is_ignorable || is_deceptive(character) && !matches!(character, '\n' | '\t')
 }
 
-fn declared_spaces(items: &[Item<'_>]) -> Result<Vec<Space>, Error> {
+fn declared_spaces(items: &[Item<'_>], groups: &Arc<Groups>) -> Result<Vec<Space>, Error> {
     if let Some(item) = items.get(SPACES_MAX) {
         return Err(item.key_error("a rulebook can have at most 64 spaces"));
     }
@@ -137,6 +152,7 @@ fn declared_spaces(items: &[Item<'_>]) -> Result<Vec<Space>, Error> {
     let mut spaces: Vec<Space> = Vec::new();
     for item in items {
         let mut space = settings::space(*item)?;
+        space.company_groups = Arc::clone(groups);
         fields::add_fields(&mut space, &item.table()?, items)?;
         rules::check_field_count(&space, *item)?;
         space.is_deletable = rules::is_deletable(&space, &item.table()?)?;
@@ -155,25 +171,6 @@ fn declared_spaces(items: &[Item<'_>]) -> Result<Vec<Space>, Error> {
         spaces.push(space);
     }
     Ok(spaces)
-}
-
-fn members(top: &Table<'_>, spaces: &[Space]) -> Result<BTreeSet<String>, Error> {
-    let mut members = BTreeSet::new();
-    for item in top.read("members", Item::list)?.unwrap_or_default() {
-        let name = item.string()?;
-        if !is_signer_name(name) {
-            return Err(item.error(&format!("'{name}' cannot be the name of a member")));
-        }
-        members.insert(name.to_owned());
-    }
-
-    for space in spaces {
-        let owners = owners(&space.owner);
-        let readers = space.readers.iter().flatten();
-        let named = owners.iter().chain(&space.settings.writers).chain(readers);
-        members.extend(named.filter_map(Who::member).map(str::to_owned));
-    }
-    Ok(members)
 }
 
 /// Adds the rules and the test cases to each space.

@@ -32,8 +32,16 @@ pub(super) fn separate(
     let uses = space.whole_rules.field_uses(&space.prefix);
     let written = table.entries("rules")?;
     let generated_count = space.generated_count();
-    for (uses, entry) in uses[generated_count..].iter().zip(&written) {
-        check_rule(space, uses, compiler).map_err(|flaw| entry.key_error(&flaw))?;
+    for (index, entry) in (generated_count..).zip(&written) {
+        check_rule(space, &uses[index], compiler).map_err(|flaw| entry.key_error(&flaw))?;
+        if space.whole_rules.rules()[index].uses_companies()
+            && private_use(space, &uses[index], compiler).is_some()
+        {
+            return Err(entry.key_error(
+                "this rule uses a private field, so it cannot use company(): its readers cannot \
+                 tell which companies the ledger had",
+            ));
+        }
     }
     for (uses, rule) in uses[..generated_count].iter().zip(&space.generated) {
         if rule.kind == RuleKind::Derived {

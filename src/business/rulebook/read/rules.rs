@@ -90,7 +90,7 @@ pub(super) fn add_rules<'a>(
     let names = compiler.names();
     let declared = names.space(&space.name);
     if compiler.edition >= Edition::Second {
-        space.rule_set.raise_to(Revision::Third);
+        space.rule_set.raise_to(Revision::Fourth);
         space.kept_totals = names.kept_totals(declared);
         let derived = names.derived_rules(declared, limits);
         further.extend(derived.map_err(|flaw| item.key_error(&flaw))?);

@@ -1,6 +1,7 @@
 //! Reads who owns, writes and reads a space, where it lies, and what it retains.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_confidential::PRIVATE;
@@ -112,6 +113,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         totals: Vec::new(),
         kept_totals: Vec::new(),
         formulas: Vec::new(),
+        company_groups: Arc::default(),
         is_deletable: true,
         cases: Vec::new(),
         line: item.key_error("").line,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use consortium_records::{WRITERS_MAX, Who};
 
 use crate::compile::{Generated, RuleKind, detailed_or, literal};
-use crate::field::{Field, Kind};
+use crate::field::{Companies, Field, Kind};
 use crate::space::{Space, owners};
 
 /// Moves the writers of `space` that are its fields to `writer_fields`.
@@ -41,7 +41,8 @@ pub(super) fn take_fields(space: &mut Space) -> Result<(), String> {
     Ok(())
 }
 
-/// Widens the writers of `space` to all `members`, and returns the rule that narrows them again.
+/// Widens the writers of `space` to the companies that its fields can name, and returns the rule
+/// that narrows them again.
 pub(super) fn widen(space: &mut Space, members: &BTreeSet<String>) -> Option<Generated> {
     if space.writer_fields.is_empty() {
         return None;
@@ -49,7 +50,18 @@ pub(super) fn widen(space: &mut Space, members: &BTreeSet<String>) -> Option<Gen
     let rule = rule(space);
 
     let writers = &mut space.settings.writers;
-    writers.extend(members.iter().cloned().map(Who::Member));
+    for field in &space.fields {
+        if !space.writer_fields.contains(&field.name) {
+            continue;
+        }
+
+        // Beside everybody, the names only ensure that these companies are asked about changes.
+        let named = field.companies.list(members).unwrap_or(members);
+        writers.extend(named.iter().cloned().map(Who::Member));
+        if field.companies == Companies::Any {
+            writers.insert(Who::Everybody);
+        }
+    }
 
     // The mark of private fields needs one place.
     if writers.len() >= WRITERS_MAX {

@@ -29,7 +29,7 @@ const MALFORMED: [(&str, usize, &str); 25] = [
     ("prefix = 'a'\nprefix_hex = 'ff'", 4, "either"),
     ("key = '{a}'", 3, "declares none"),
     ("fields = {}", 3, "at least one field"),
-    ("fields.a = 'txt'", 3, "did you mean 'text'?"),
+    ("fields.a = 'text!'", 3, "did you mean 'text'?"),
     ("fields.'a b' = 'text'", 3, "cannot name a field"),
     ("fields.in = 'text'", 3, "cannot name a field"),
     ("fields.a = { optional = true }", 3, "exactly one of"),

@@ -2,6 +2,7 @@
 
 mod actions;
 mod checks;
+mod companies;
 mod derived;
 mod editions;
 mod files;

@@ -50,6 +50,7 @@ pub(crate) fn parse(source: &str, revision: Revision, literals: &mut String) -> 
         nesting: 0,
         is_second: revision >= Revision::Second,
         is_third: revision >= Revision::Third,
+        is_fourth: revision >= Revision::Fourth,
         is_for_forget: false,
         is_rounded: false,
     };
@@ -70,6 +71,7 @@ struct Parser<'a> {
     /// Whether the additions of the second revision are allowed.
     is_second: bool,
     is_third: bool,
+    is_fourth: bool,
     is_for_forget: bool,
     /// Whether this is the first argument of `round`, in which a division is exact.
     is_rounded: bool,

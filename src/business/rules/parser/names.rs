@@ -115,6 +115,7 @@ impl Parser<'_> {
             "duration" if self.is_second => return self.time(Unary::Duration),
             "onForget" if self.is_second => return Err(Syntax.at(offset, WHOLE_RULE)),
             "written" if self.is_third => Unary::Written,
+            "company" if self.is_fourth => Unary::Company,
             "round" if self.is_third => return self.round(),
             "date" if self.is_third => return self.date(),
             "addDays" if self.is_third => {
@@ -123,7 +124,10 @@ impl Parser<'_> {
                 return self.second_argument(Binary::AddDays, date);
             }
             _ => {
-                let known = if self.is_third {
+                let known = if self.is_fourth {
+                    "use addDays, after, company, date, decimal, duration, get, has, int, round, \
+                     signed, size, string, timestamp or written"
+                } else if self.is_third {
                     "use addDays, after, date, decimal, duration, get, has, int, round, signed, \
                      size, string, timestamp or written"
                 } else if self.is_second {

@@ -37,6 +37,7 @@ const TYPES = {
       '&& (!has(@.id) && !has(@.secret) || @.id.matches("^[0-9a-f]{32}$") ' +
       '&& @.secret.matches("^[0-9a-f]{64}$"))',
   ],
+  member: ["the name of a company", '@ != "" && !@.contains("/") && !@.contains("\\x00")'],
   lines: ["a list of lines", "@ + [] != null"],
 };
 
@@ -62,7 +63,7 @@ export function checkRules(book, space, write) {
 }
 
 /** Returns the rules that the field has its type, and stays if it is fixed. @param {Field} field */
-function fieldRules(field, /** @type {string[]} */ members) {
+function fieldRules(field, /** @type {string[] | undefined} */ members) {
   const { name, columns, settings } = field;
   const eachLine = (/** @type {string} */ test) =>
     unlessAbsent("new", field, `new.${name}.all(l, ${test})`);
@@ -89,11 +90,11 @@ function fieldRules(field, /** @type {string[]} */ members) {
   return rules.map(([message, test]) => ({ message, node: parse(`new == null || ${test}`) }));
 }
 
-/** @param {string} record @param {Field} field @param {string} label @param {string[]} members */
+/** @param {string} record @param {Field} field @param {string} label @param {string[]} [members] */
 function typeRule(record, field, label, members) {
   const { type, lines, places, one_of: stated } = field.settings;
   const value = `${record}.${field.name}`;
-  const choices = type === "member" ? members : stated;
+  const choices = stated ?? (type === "member" ? members : undefined);
 
   let [expected, test] = TYPES[lines ? "lines" : type] ?? ["of its type", "unsupported()"];
   test = test.replaceAll("@", value);

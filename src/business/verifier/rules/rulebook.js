@@ -39,13 +39,15 @@ import { byBytes } from "./values.js";
  * @property {Field[]} fields
  * @property {Total[]} totals
  * @property {string[]} writers Those that are not fields.
+ * @property {Groups} groups Those of the whole file.
  * @property {boolean} isOnce
  * @property {boolean} isDeletable
  */
+/** @typedef {Map<string, string[]>} Groups */
 /** @typedef {ReturnType<typeof readRulebook>} Rulebook */
 
 export const SETTINGS = new Set(
-  `edition title time_zone members labels spaces case_state
+  `edition title time_zone members partners groups labels spaces case_state
   description owner writers readers prefix prefix_hex hide_keys forgettable mode deletable
   keep_versions keep_for key fields totals rules cases label columns sums amount actions finished
   type one_of refers_to lines places optional fixed erasable computed default public unit multiline
@@ -66,7 +68,9 @@ export const groupOf = ({ readers, settings }) =>
 export function readRulebook(file, zones) {
   const edition = Number(file.edition ?? 1);
   const hasShortNames = edition > 1;
-  const spaces = Object.entries(file.spaces ?? {}).map(readSpace);
+  const groups = new Map(Object.entries(file.groups ?? {}));
+  for (const settings of Object.values(file.spaces ?? {})) replaceGroups(settings, groups);
+  const spaces = Object.entries(file.spaces ?? {}).map((space) => readSpace(space, groups));
   const tables = [file];
   for (const space of spaces) {
     if (hasShortNames) followReferences(space);
@@ -88,11 +92,32 @@ export function readRulebook(file, zones) {
   const lines = zones.split("\n").map((line) => line.split(" "));
   const [zone] = lines.find((words) => words[0] !== "#" && words.includes(name)) ?? [name];
   const isUnderstood = edition <= 2 && tables.flatMap(Object.keys).every((n) => SETTINGS.has(n));
-  return { spaces, zone, members: membersOf(file, spaces), hasShortNames, isUnderstood };
+  const members = file.partners ? undefined : membersOf(file, spaces);
+  return { spaces, zone, members, hasShortNames, isUnderstood };
 }
 
-/** @param {[string, any]} declaration @returns {Space} */
-function readSpace([name, settings]) {
+/** Replaces each group in the settings of a space or field. @param {any} settings */
+function replaceGroups(settings, /** @type {Groups} */ groups) {
+  const companies = (/** @type {string} */ name) => {
+    const [group] = name.split("/");
+    const names = sorted(groups.get(group) ?? [group]);
+    return names.map((company) => company + name.slice(group.length));
+  };
+  for (const name of ["owner", "writers", "readers"]) {
+    if (settings[name]) settings[name] = [settings[name]].flat().flatMap(companies);
+  }
+
+  const fields = settings.fields ?? settings.lines ?? {};
+  for (const [name, value] of Object.entries(fields)) {
+    const field = typeof value === "string" ? { type: value } : value;
+    const group = groups.get(field.type);
+    fields[name] = group ? { ...field, type: "member", one_of: sorted(group) } : field;
+    replaceGroups(fields[name], groups);
+  }
+}
+
+/** @param {[string, any]} declaration @param {Groups} groups @returns {Space} */
+function readSpace([name, settings], groups) {
   const { key = "", prefix_hex: digits, readers, writers = [] } = settings;
   const [owner] = String(settings.owner).split(/[,/]/);
   const usual = readers ? `_private/${owner}/${name}/` : `${name}/`;
@@ -104,7 +129,7 @@ function readSpace([name, settings]) {
   const isOnce = settings.mode === "once";
   const hasFixed = fields.some((field) => field.settings.fixed && !field.isInKey);
   const isDeletable = !isOnce && (settings.deletable ?? !(settings.totals || hasFixed));
-  return { name, settings, prefix, fields, totals: [], writers, isOnce, isDeletable };
+  return { name, settings, prefix, fields, totals: [], writers, groups, isOnce, isDeletable };
 }
 
 /** @param {Record<string, any>} declared @returns {Field[]} */
@@ -167,7 +192,7 @@ function readFormulas(space) {
 /** Returns the values of the type `member`. @param {any} file @param {Space[]} spaces */
 function membersOf(file, spaces) {
   const lists = spaces.map(({ settings, writers }) => [settings.owner, settings.readers, writers]);
-  const signers = [file.members, lists].join().split(",");
+  const signers = [file.members, Object.values(file.groups ?? {}), lists].join().split(",");
   const names = signers.map((signer) => signer.split("/")[0]);
   return sorted(names.filter((name) => !/^(|everybody|[0-9a-fA-F]{64})$/.test(name)));
 }

@@ -582,12 +582,10 @@ impl Write<'_> {
     ) -> Result<PartReference, Mismatch> {
         for name in &group.reader_fields {
             let company = self.new.filled(name).map(serde_json::from_str::<String>);
-            let is_valid = match company {
-                Some(company) => {
-                    company.is_ok_and(|company| self.book.members().contains(&company))
-                }
-                None => self.field(name).is_some_and(|field| field.is_optional),
-            };
+            let is_valid = self.field(name).is_some_and(|field| match company {
+                Some(company) => company.is_ok_and(|company| self.book.can_name(field, &company)),
+                None => field.is_optional,
+            });
             if !is_valid {
                 let message = format!("{name} must name a member of the rulebook");
                 return Err(mismatch(name, message));
