@@ -93,6 +93,10 @@ pub enum Feature {
     SharedSignatures,
     /// The table of ids has room for thousands of ids a second, and keeps the newest at any age.
     ManyIds,
+    /// Members protect referenced records, documents, moved fields and the records of others.
+    ProtectedRecords,
+    /// A rulebook's text fixes the rule of its time zone, and its formulas take absent for null.
+    PinnedRulebooks,
 }
 
 impl Feature {
@@ -138,6 +142,8 @@ impl Feature {
             | Self::RowDigests
             | Self::SharedSignatures
             | Self::ManyIds
+            | Self::ProtectedRecords
+            | Self::PinnedRulebooks
             | Self::UnanimousDecisions => 7,
         }
     }
