@@ -91,8 +91,10 @@ pub enum Feature {
     UnanimousDecisions,
     /// One signature can cover many groups, each of which has one transaction and a Merkle path.
     SharedSignatures,
-    /// The table of ids has room for thousands of ids a second, and keeps the newest at any age.
+    /// The table of ids has room for hundreds of millions of ids, and forgets none.
     ManyIds,
+    /// The members give a record the next number of its sequence, which nobody can exhaust.
+    AssignedNumbers,
     /// Members protect referenced records, documents, moved fields and the records of others.
     ProtectedRecords,
     /// A rulebook's text fixes the rule of its time zone, and its formulas take absent for null.
@@ -142,6 +144,7 @@ impl Feature {
             | Self::RowDigests
             | Self::SharedSignatures
             | Self::ManyIds
+            | Self::AssignedNumbers
             | Self::ProtectedRecords
             | Self::PinnedRulebooks
             | Self::UnanimousDecisions => 7,
