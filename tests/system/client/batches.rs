@@ -76,6 +76,31 @@ async fn from_format_7_concurrent_writes_share_a_signature_but_no_proof() {
     }
 }
 
+#[tokio::test]
+async fn writes_that_arrive_during_the_read_of_a_batch_share_its_block() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let ledger = Ledger::of(&place);
+    let client = ledger.client(TrustRoot::of(&ledger.genesis).unwrap());
+    let entries = client.entries();
+    entries.write("salary/0", "7").await.unwrap();
+
+    // The paused member cannot answer the first write's read before the others have arrived.
+    let member = Dev::members(&place)[0];
+    signal("STOP", member);
+    let mut writes = Vec::new();
+    for number in 1..6 {
+        let write = entries.write(format!("salary/{number}"), "7");
+        writes.push(tokio::spawn(write.into_future()));
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    signal("CONT", member);
+
+    let written = try_join_all(writes).await.unwrap();
+    let heights = Vec::from_iter(written.into_iter().map(|one| one.unwrap().height.unwrap()));
+    assert_eq!(heights, [heights[0]; 5]);
+}
+
 #[test]
 fn a_member_finds_an_id_in_its_file_before_and_after_a_restart() {
     let place = Place::new();

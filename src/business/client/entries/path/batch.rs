@@ -4,6 +4,10 @@
 //! possible. The task therefore begins the next one only when the members have answered, because
 //! its writes would have to wait until then anyway. No step waits for a timer.
 //!
+//! Callers that were answered together return one after another, so the first would have a block
+//! to itself while the others waited. A batch therefore takes in the *latecomers* that have arrived
+//! during its reads, if they make it half as large again. They get facts of their own.
+//!
 //! The task waits only for the requests that a batch shares. A write that needs a request of its
 //! own, for example to add up a private total, continues in another task and holds up no later
 //! batch.
@@ -77,12 +81,34 @@ impl Queue {
     }
 }
 
+impl State {
+    /// Removes up to `count_max` writes whose callers have not given up.
+    fn take(&mut self, count_max: usize) -> Vec<Waiting> {
+        let mut writes = Vec::new();
+        while writes.len() < count_max
+            && let Some(write) = self.waiting.pop_front()
+        {
+            if !write.reply.is_closed() {
+                writes.push(write);
+            }
+        }
+        writes
+    }
+}
+
 impl Task {
     async fn run(mut self) {
         while let Some(batch) = self.take_batch() {
             let writer = batch[0].attempt.request.entries.writer.as_ref();
             let client = writer.expect("a request must have a writer").client.clone();
-            let has_sent = run_batch(&client, batch).await;
+
+            let mut count = batch.len();
+            let mut ready = build_all(&client, batch).await;
+            while let Some(latecomers) = self.take_latecomers(count) {
+                count += latecomers.len();
+                ready.extend(build_all(&client, latecomers).await);
+            }
+            let has_sent = try_and_send(ready).await;
 
             let has_room = lock(&self.queue.0).waiting.len() < WRITES_MAX;
             if has_sent && has_room {
@@ -93,24 +119,27 @@ impl Task {
         }
     }
 
-    /// Returns the waiting writes whose callers have not given up, or else ends the task.
+    /// Returns the next batch, or else ends the task.
     fn take_batch(&mut self) -> Option<Vec<Waiting>> {
         let mut state = lock(&self.queue.0);
-        let mut batch = Vec::new();
-        while batch.len() < WRITES_MAX
-            && let Some(write) = state.waiting.pop_front()
-        {
-            if !write.reply.is_closed() {
-                batch.push(write);
-            }
-        }
-
+        let batch = state.take(WRITES_MAX);
         if batch.is_empty() {
             state.has_task = false;
             self.has_ended = true;
             return None;
         }
         Some(batch)
+    }
+
+    /// Returns the waiting writes if they should join a batch of `count`. The batch grows by half
+    /// each time, which limits how long its first write can be held up.
+    fn take_latecomers(&self, count: usize) -> Option<Vec<Waiting>> {
+        let mut state = lock(&self.queue.0);
+        if 2 * state.waiting.len() < count {
+            return None;
+        }
+        let latecomers = state.take(WRITES_MAX - count);
+        (!latecomers.is_empty()).then_some(latecomers)
     }
 }
 
@@ -124,8 +153,8 @@ impl Drop for Task {
     }
 }
 
-/// Takes `batch` through the steps, and returns whether any of its writes is on its way now.
-async fn run_batch(client: &Client, batch: Vec<Waiting>) -> bool {
+/// Reads the facts of `batch`, and builds its writes.
+async fn build_all(client: &Client, batch: Vec<Waiting>) -> Vec<Option<Ready>> {
     let (facts, guarded) = read_facts(client, &batch).await;
     let facts = Arc::new(facts);
 
@@ -139,7 +168,7 @@ async fn run_batch(client: &Client, batch: Vec<Waiting>) -> bool {
     if !slow.is_empty() {
         tokio::spawn(unconstrained(join_all(slow).then(try_and_send).boxed()));
     }
-    try_and_send(ready).await
+    ready
 }
 
 /// Reads the facts of `batch` in one round trip, and returns them with what the guard has found

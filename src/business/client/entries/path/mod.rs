@@ -9,7 +9,7 @@
 //! one, and leaves it to `retry` what a failure means for a write with an id.
 //!
 //! Invariants:
-//! - The facts for a write are requested after it has arrived. Enforced by `run_batch`.
+//! - The facts for a write are requested after it has arrived. Enforced by `build_all`.
 //! - Concurrent writes that are built from one record keep their order. Enforced by `Turn`.
 //! - A new round begins only after the ledger has rejected the previous one. Enforced by `rounds`.
 
