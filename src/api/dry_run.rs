@@ -24,7 +24,7 @@ impl DryRunRequest {
     pub fn new(signer: impl ToString, operation: &[u8]) -> Self {
         Self {
             signer: signer.to_string(),
-            operation: hex::encode(operation).into(),
+            operation: const_hex::encode(operation).into(),
         }
     }
 
@@ -35,7 +35,9 @@ impl DryRunRequest {
     /// Returns the reason if the operation is neither hex nor a JSON form of `application`.
     pub fn operation_bytes(&self, application: &dyn Application) -> Result<Vec<u8>, String> {
         match self.operation.as_str() {
-            Some(digits) => hex::decode(digits).map_err(|why| format!("the operation: {why}")),
+            Some(digits) => {
+                const_hex::decode(digits).map_err(|why| format!("the operation: {why}"))
+            }
             None => application
                 .operation_from_json(&self.operation)
                 .map_err(|error| error.reason),

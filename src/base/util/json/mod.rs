@@ -60,18 +60,23 @@ pub fn check_with(
     depth_max: usize,
     inspect: fn(Scalar<'_>) -> Result<(), &'static str>,
 ) -> Result<(), Error> {
-    let reader = Reader::new(input, depth_max)?;
-    let mut checker = Checker { reader, inspect };
-    checker.value()?;
-    checker.reader.end()
+    let reader = &mut Reader::new(input, depth_max)?;
+    Checker { reader, inspect }.value()?;
+    reader.end()
 }
 
-struct Checker<'a> {
-    reader: Reader<'a>,
+/// Like [`check`], for only the next value of `reader`.
+pub fn check_value(reader: &mut Reader<'_>) -> Result<(), Error> {
+    let inspect = |_: Scalar<'_>| Ok(());
+    Checker { reader, inspect }.value()
+}
+
+struct Checker<'r, 'a> {
+    reader: &'r mut Reader<'a>,
     inspect: fn(Scalar<'_>) -> Result<(), &'static str>,
 }
 
-impl Checker<'_> {
+impl Checker<'_, '_> {
     fn value(&mut self) -> Result<(), Error> {
         match self.reader.value()? {
             Token::Null | Token::Bool(_) => Ok(()),

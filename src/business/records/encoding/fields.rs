@@ -53,7 +53,6 @@ pub(crate) struct Field<'a> {
 
 /// Returns the fields of `object` in their order, or `None` if it is not a valid JSON object.
 pub(crate) fn fields_of(object: &[u8]) -> Option<Vec<Field<'_>>> {
-    json::check(object, VALUE_DEPTH_MAX).ok()?;
     let text = str::from_utf8(object).ok()?;
     let reader = &mut Reader::new(object, VALUE_DEPTH_MAX).ok()?;
     if reader.value().ok()? != Token::Object {
@@ -69,7 +68,7 @@ pub(crate) fn fields_of(object: &[u8]) -> Option<Vec<Field<'_>>> {
 
         reader.colon().ok()?;
         let after_colon = reader.offset();
-        skip_value(reader).ok()?;
+        json::check_value(reader).ok()?;
         let end = reader.offset();
         let value = text[after_colon..end].trim_start_matches(WHITE_SPACE);
 
@@ -80,30 +79,12 @@ pub(crate) fn fields_of(object: &[u8]) -> Option<Vec<Field<'_>>> {
             value_range: end - value.len()..end,
         });
     }
-    Some(fields)
-}
+    reader.end().ok()?;
 
-fn skip_value(reader: &mut Reader<'_>) -> Result<(), json::Error> {
-    match reader.value()? {
-        Token::Null | Token::Bool(_) | Token::Number(_) => {}
-        Token::String => {
-            reader.string()?;
-        }
-        Token::Array => {
-            while reader.has_item()? {
-                skip_value(reader)?;
-            }
-        }
-        Token::Object => {
-            while reader.has_field()? {
-                reader.begin_name()?;
-                reader.string()?;
-                reader.colon()?;
-                skip_value(reader)?;
-            }
-        }
-    }
-    Ok(())
+    let mut names = Vec::from_iter(fields.iter().map(|field| &*field.name));
+    names.sort_unstable();
+    let are_distinct = names.is_sorted_by(|one, next| one < next);
+    are_distinct.then_some(fields)
 }
 
 /// Returns the text of `value` with its escapes decoded, if it is a JSON string.
@@ -192,5 +173,30 @@ impl<'a> Patch<'a> {
 
         out.extend_from_slice(&record[end..]);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_document_that_rules_can_read_has_fields() {
+        let nested = |depth| format!(r#"{{"a":{}{}}}"#, "[".repeat(depth), "]".repeat(depth));
+        let documents = [
+            (r#" {"b":1,"a":{"b":2}} "#, true),
+            (r#"{"a":1,"b":2,"\u0061":3}"#, false),
+            (r#"{"a":[{"b":1,"b":2}]}"#, false),
+            (r#"{"a":1} 2"#, false),
+            (&nested(VALUE_DEPTH_MAX - 1), true),
+            (&nested(VALUE_DEPTH_MAX), false),
+        ];
+        for (text, is_valid) in documents {
+            assert_eq!(fields_of(text.as_bytes()).is_some(), is_valid, "{text}");
+            assert_eq!(
+                json::check(text.as_bytes(), VALUE_DEPTH_MAX).is_ok(),
+                is_valid
+            );
+        }
     }
 }
