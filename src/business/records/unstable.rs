@@ -1,5 +1,9 @@
 //! Helpers for this project's own crates. They can change or disappear in any release.
 
+pub use super::encoding::cells::{
+    ALL_YEARS, CELL_FIELDS_MAX, CELL_SEPARATOR, CELL_VALUE_CHARS_MAX, CELL_YEARS, Cells,
+    TOTAL_LINES_MAX,
+};
 pub use super::encoding::declarations::{
     Admission, DECLARATIONS, DERIVED_MARK, Placement, is_for_programs,
 };

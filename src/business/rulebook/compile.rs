@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use consortium_rules::is_deceptive;
 
 use crate::book::Edition;
+use crate::derive::cells::fitting_rules;
 use crate::field::{Companies, Field, Kind};
 use crate::key::KeyTemplate;
 use crate::kind::{Definition, Form};
@@ -103,6 +104,7 @@ impl Compiler<'_> {
         if let Some(template) = &space.key {
             rules.extend(self.key_rules(space, template));
         }
+        rules.extend(fitting_rules(self.spaces, space));
         rules
     }
 
@@ -269,7 +271,12 @@ pub(crate) fn is_in_key(space: &Space, field: &Field) -> bool {
 }
 
 /// Returns a rule that a deletion always meets.
-fn rule(kind: RuleKind, field: Option<&Field>, message: String, condition: &str) -> Generated {
+pub(crate) fn rule(
+    kind: RuleKind,
+    field: Option<&Field>,
+    message: String,
+    condition: &str,
+) -> Generated {
     Generated {
         kind,
         message,
@@ -283,7 +290,7 @@ pub(crate) fn is_absent(record: &str, field: &Field) -> String {
     format!("!has({record}.{name}) || {record}.{name} == null")
 }
 
-fn unless_absent(record: &str, field: &Field, condition: &str) -> String {
+pub(crate) fn unless_absent(record: &str, field: &Field, condition: &str) -> String {
     if field.is_optional {
         format!("{} || {condition}", is_absent(record, field))
     } else {
@@ -291,7 +298,7 @@ fn unless_absent(record: &str, field: &Field, condition: &str) -> String {
     }
 }
 
-fn each_line(lines: &Field, condition: &str) -> String {
+pub(crate) fn each_line(lines: &Field, condition: &str) -> String {
     let all = format!("new.{}.all(l, {condition})", lines.name);
     unless_absent("new", lines, &all)
 }

@@ -102,6 +102,14 @@ impl Field {
         title_of(&self.name, self.label.as_deref())
     }
 
+    /// Returns the fields of each line, of which there are none unless the field has lines.
+    pub fn columns(&self) -> &[Self] {
+        let Kind::Lines(columns) = &self.kind else {
+            return &[];
+        };
+        columns
+    }
+
     /// Returns whether the field has a formula, so that a writer cannot choose its value.
     pub fn is_computed(&self) -> bool {
         matches!(self.derivation, Some(Derivation::Computed(_)))

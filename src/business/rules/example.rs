@@ -29,6 +29,8 @@ pub struct Example {
     pub height: i64,
     /// The values of other keys before the transaction.
     pub state: BTreeMap<String, String>,
+    /// The values that other keys have instead of `null`, by a prefix of those keys.
+    pub fallbacks: BTreeMap<String, String>,
     /// The transaction's changes to other keys. `None` deletes a key.
     pub changes: BTreeMap<String, Option<String>>,
     /// The prefix of the rules' space. Rules see only the changes under it in their list `changes`.
@@ -48,6 +50,12 @@ impl Example {
         let changes = self.changes.iter().chain([(&self.key, &self.new)]);
         let sizes = changes.map(|(key, new)| key.len() + new.as_ref().map_or(0, String::len));
         Steps::for_operation(sizes.sum())
+    }
+
+    fn other<'a>(&'a self, key: &str, value: Option<&'a String>) -> Stored<'a> {
+        let mut fallbacks = self.fallbacks.iter();
+        let fallback = fallbacks.find(|(prefix, _)| key.starts_with(prefix.as_str()));
+        plain(value.or(fallback.map(|(_, value)| value)))
     }
 
     fn own<'a>(&self, value: Option<&'a String>) -> Stored<'a> {
@@ -92,7 +100,9 @@ impl Context for Example {
         if key == self.key.as_bytes() {
             return Ok(self.old_value());
         }
-        Ok(plain(self.state.get(&*String::from_utf8_lossy(key))))
+
+        let key = &*String::from_utf8_lossy(key);
+        Ok(self.other(key, self.state.get(key)))
     }
 
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
@@ -105,7 +115,7 @@ impl Context for Example {
             Some(changed) => changed.as_ref(),
             None => self.state.get(key),
         };
-        Ok(plain(value))
+        Ok(self.other(key, value))
     }
 
     fn written(&mut self, key: &[u8]) -> Result<Option<i64>, Stopped> {

@@ -1,6 +1,8 @@
 //! Finds the names that an expression uses without declaring them, so that a rulebook can replace
 //! its short names before the expression is compiled.
 
+use std::ops::Range;
+
 use crate::lexer::{Token, tokens};
 use crate::revision::Revision;
 use crate::source::SourceError;
@@ -27,6 +29,54 @@ pub enum FreeName<'a> {
         /// Whether it has more than one argument.
         has_several_arguments: bool,
     },
+}
+
+impl FreeName<'_> {
+    /// Returns the offset of the name, or that of the parenthesis which ends the call.
+    pub fn offset(&self) -> usize {
+        match *self {
+            Self::Path { start, .. } => start,
+            Self::Call { end, .. } => end,
+        }
+    }
+}
+
+/// An index such as `[kind]`, or the call of a method such as `.inMonth(day)`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selector<'a> {
+    /// The method's name, or `None` for an index.
+    pub method: Option<&'a str>,
+    /// The place of the text between the brackets. The closing bracket follows it.
+    pub argument: Range<usize>,
+}
+
+/// Returns the selector that begins at the offset `start` of `source`, if there is one.
+pub fn selector_at(source: &str, start: usize) -> Option<Selector<'_>> {
+    let tokens = tokens(&source[start..], Revision::NEWEST).ok()?;
+    let (method, opening) = match tokens[..] {
+        [(_, Token::Symbol("[")), ..] => (None, 0),
+        [
+            (_, Token::Symbol(".")),
+            (_, Token::Name(method)),
+            (_, Token::Symbol("(")),
+            ..,
+        ] => (Some(method), 2),
+        _ => return None,
+    };
+
+    let mut depth = 0;
+    for (offset, token) in &tokens[opening..] {
+        if matches!(token, Token::Symbol("(" | "[" | "{")) {
+            depth += 1;
+        } else if matches!(token, Token::Symbol(")" | "]" | "}")) {
+            depth -= 1;
+        }
+        if depth == 0 {
+            let argument = start + tokens[opening].0 + 1..start + offset;
+            return Some(Selector { method, argument });
+        }
+    }
+    None
 }
 
 /// A bracket that has not been closed yet.

@@ -54,7 +54,7 @@ mod zone;
 
 /// Helpers for the rulebook, which can change in any release.
 pub mod unstable {
-    pub use crate::free_names::{FreeName, free_names};
+    pub use crate::free_names::{FreeName, Selector, free_names, selector_at};
     pub use crate::scalar::{Scalar, evaluate_first};
     pub use crate::zone::is_time_zone;
 }

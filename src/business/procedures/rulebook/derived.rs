@@ -54,6 +54,13 @@ fn total_in_words(total: &SpaceTotal) -> String {
             field, condition, ..
         } => (format!("the sum of {field} in the {source}"), condition),
         Measure::Count { condition, .. } => (format!("the number of {source}"), condition),
+        Measure::Cells(cells) => match &cells.summed {
+            Some(path) => (
+                format!("the sum of {path} in the {source}"),
+                &cells.condition,
+            ),
+            None => (format!("the number of {source}"), &cells.condition),
+        },
         Measure::Writes { .. } | Measure::Highest => unreachable!("a file cannot declare these"),
     };
 
@@ -61,6 +68,13 @@ fn total_in_words(total: &SpaceTotal) -> String {
     if let Some((field, value)) = condition {
         words += &format!(" and whose {field} is {value}");
     }
+
+    let mut per = total.per.clone();
+    per.extend(total.month.iter().map(|date| format!("month of {date}")));
+    if !per.is_empty() {
+        words += &format!(", for each {}", list(&per, "and"));
+    }
+
     if total.is_private {
         let readers = list(&total.readers, "and");
         format!("{words}. It is private, so only {readers} can work it out and check it")

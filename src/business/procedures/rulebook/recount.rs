@@ -27,7 +27,9 @@ pub(super) async fn obstacles(
     let mut texts = Vec::new();
     for total in totals_over(book, source) {
         let mut old = known.iter();
-        if old.any(|old| old.total == total.total && old.is_private == total.is_private) {
+        let kept = old.find(|old| old.total == total.total && old.is_private == total.is_private);
+        if let Some(old) = kept {
+            texts.extend(stranded_cells(total, old));
             continue;
         }
 
@@ -56,6 +58,23 @@ pub(super) async fn obstacles(
 
     let obstacle = |text| Sentence::new(Topic::Obstacle, text);
     Ok(texts.into_iter().map(obstacle).collect())
+}
+
+/// Cells keep their values through a new rulebook, even if all their records have been closed. A
+/// renamed choice would therefore begin again at zero.
+fn stranded_cells(total: &SpaceTotal, old: &SpaceTotal) -> Option<String> {
+    for ((field, choices), before) in total.per.iter().zip(&total.choices).zip(&old.choices) {
+        if !choices.is_empty()
+            && let Some(lost) = before.iter().find(|choice| !choices.contains(choice))
+        {
+            return Some(format!(
+                "The total {} would lose its cells for {lost}. Keep that choice of {field}, and \
+                 give it another label or forbid it in a rule.",
+                total.name
+            ));
+        }
+    }
+    None
 }
 
 fn totals_over<'a>(book: &'a Rulebook, source: &Space) -> Vec<&'a SpaceTotal> {

@@ -17,7 +17,7 @@ use super::form::{FormError, copy, require};
 use super::private_fields::{PARTS_FIELD, is_for_fields};
 use super::space::PREFIX;
 use super::table_keys::{is_private_table, is_reserved};
-use super::totals::{TOTALS_MAX, Total};
+use super::totals::{Measure, TOTALS_MAX, Total};
 
 /// The key of the [`Declarations`] in effect. Until there are any, the same key followed by a comma
 /// and a member's name has the prefixes that its proposal reserves.
@@ -126,6 +126,13 @@ impl Declarations {
     /// Returns the totals that members keep.
     pub fn totals(&self) -> &[Total] {
         &self.totals
+    }
+
+    /// Returns the first format whose members can decode the declarations.
+    pub fn first_format(&self) -> u8 {
+        let mut totals = self.totals.iter();
+        let has_cells = totals.any(|total| matches!(total.measure, Measure::Cells(_)));
+        if has_cells { 7 } else { 6 }
     }
 
     fn check_totals(&self) -> Result<(), FormError> {

@@ -87,6 +87,22 @@ pub(crate) fn fields_of(object: &[u8]) -> Option<Vec<Field<'_>>> {
     are_distinct.then_some(fields)
 }
 
+/// Returns the elements of a field's `value` as they are written, or `None` if it is not a list.
+pub(crate) fn items_of(value: &str) -> Option<Vec<&str>> {
+    let reader = &mut Reader::new(value.as_bytes(), VALUE_DEPTH_MAX).ok()?;
+    if reader.value().ok()? != Token::Array {
+        return None;
+    }
+
+    let mut items = Vec::new();
+    while reader.has_item().ok()? {
+        let start = reader.offset();
+        json::check_value(reader).ok()?;
+        items.push(&value[start..reader.offset()]);
+    }
+    Some(items)
+}
+
 /// Returns the text of `value` with its escapes decoded, if it is a JSON string.
 pub(crate) fn string_in(value: &str) -> Option<Cow<'_, str>> {
     let mut reader = Reader::new(value.as_bytes(), 0).ok()?;

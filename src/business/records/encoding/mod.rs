@@ -2,6 +2,7 @@
 //! layer reads the state.
 
 pub(super) mod agreement;
+pub(super) mod cells;
 pub(super) mod closing;
 pub(super) mod closing_request;
 pub(super) mod code;

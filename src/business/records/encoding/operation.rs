@@ -220,7 +220,17 @@ impl Operation {
 
     /// Returns the format that the operation in `bytes` needs, if `rules` have an earlier one.
     pub(crate) fn missing_format(bytes: &[u8], rules: LedgerRules) -> Option<u8> {
-        Self::first_format(bytes).filter(|format| *format > rules.format())
+        let mut needed = Self::first_format(bytes)?;
+
+        // Format 7 has extended the declarations without a new tag.
+        if bytes.first() == Some(&PROPOSE_WITH_DECLARATIONS)
+            && rules.format() < 7
+            && let Ok(Self::ProposeRulebook(proposal)) = Self::from_bytes(bytes)
+            && let Some(declarations) = &proposal.declarations
+        {
+            needed = declarations.first_format();
+        }
+        (needed > rules.format()).then_some(needed)
     }
 
     /// Returns whether `bytes` has a tag that clients of format 2 do not know.

@@ -5,11 +5,13 @@
 //! Certified results depend on them, and `docs/reference/records-state.md` specifies them.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::read::{Cursor, unknown};
 use consortium_crypto::sha256;
 
+use super::cells::{ALL_YEARS, Amounts, CELL_SEPARATOR, Cells, Shares};
 use super::declared_fields::count;
 use super::fields::{Field, fields_of, string_in};
 use super::form::{FormError, copy, read_flag, read_name, require, write_name};
@@ -65,6 +67,8 @@ pub enum Measure {
     /// The highest number that a written or proposed key has ended with. The group is the key after
     /// the source, without those digits. It never falls.
     Highest,
+    /// A sum or a count over lines, or with several cells in each group. It needs format 7.
+    Cells(Cells),
 }
 
 /// Returns whether `key` belongs to a total.
@@ -133,7 +137,8 @@ impl Total {
 
     /// Returns the group of the `record` at `key`, and the amount that it contributes in smallest
     /// units. A summed field that is missing or has another type contributes 0. Returns `None` if
-    /// the record is in no group or does not meet the condition.
+    /// the record is in no group or does not meet the condition. A total of [`Measure::Cells`] can
+    /// have several groups for one record, so it needs [`Total::recount`].
     pub fn contribution(&self, key: &[u8], record: &[u8]) -> Option<(Bytes, i128)> {
         let fields = fields_of(record).unwrap_or_default();
         let (group, units) = self.measure_record(key, &fields)?;
@@ -163,6 +168,7 @@ impl Total {
                 condition,
             } => (reference, condition.as_ref()),
             Measure::Writes { reference } => (reference, None),
+            Measure::Cells(_) => return None,
             Measure::Highest => {
                 let digits = rest.iter().rev().take_while(|byte| byte.is_ascii_digit());
                 let (group, digits) = rest.split_at(rest.len() - digits.count());
@@ -188,29 +194,116 @@ impl Total {
         bounded(group, units.unwrap_or(0))
     }
 
-    fn places(&self) -> u8 {
-        match self.measure {
-            Measure::Sum { places, .. } => places,
+    /// Returns the entries that the total has if `records`, each with its key, are all that have
+    /// ever been written.
+    pub fn recount<'a>(
+        &self,
+        records: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+    ) -> BTreeMap<String, Bytes> {
+        let mut shares = Shares::new();
+        for (key, record) in records {
+            if !key.starts_with(&self.source) {
+                continue;
+            }
+
+            let fields = fields_of(record).unwrap_or_default();
+            if let Measure::Cells(cells) = &self.measure {
+                cells.add_record(&fields, 1, &mut shares);
+            } else if let Some((group, units)) = self.measure_record(key, &fields) {
+                let group = String::from_utf8_lossy(&group).into_owned();
+                self.combine(shares.entry(group).or_default(), &Amounts::of(units));
+            }
+        }
+
+        let prefix = self.key_prefix();
+        shares.retain(|_, amounts| !amounts.is_zero());
+        let entries = shares.iter();
+        entries
+            .map(|(key, amounts)| (format!("{prefix}{key}"), self.encode(amounts)))
+            .collect()
+    }
+
+    /// Combines the `amounts` of an entry with those of further records.
+    pub(crate) fn combine(&self, amounts: &mut Amounts, further: &Amounts) {
+        if self.measure == Measure::Highest {
+            amounts.total = amounts.total.max(further.total);
+        } else {
+            amounts.add(further);
+        }
+    }
+
+    /// Returns the definition of the cells, unless each group has a single entry.
+    pub fn cells(&self) -> Option<&Cells> {
+        let Measure::Cells(cells) = &self.measure else {
+            return None;
+        };
+        cells.is_divided().then_some(cells)
+    }
+
+    /// Returns the key of the entry with the months of `year` in one cell of `group`, or without a
+    /// year that of the entry with the whole figure and the years.
+    pub fn cell_key(&self, group: &str, values: &[&str], year: Option<&str>) -> String {
+        let period = year.unwrap_or(ALL_YEARS);
+        let cell = [&[group], values].concat().join(CELL_SEPARATOR);
+        format!("{}{period},{cell}", self.key_prefix())
+    }
+
+    /// Returns the decimal places of the figures.
+    pub fn places(&self) -> u8 {
+        match &self.measure {
+            Measure::Sum { places, .. } => *places,
+            Measure::Cells(cells) => cells.places,
             Measure::Count { .. } | Measure::Writes { .. } | Measure::Highest => 0,
         }
     }
 
     /// Returns the value of an entry, such as `{"total":12.50}` for 1,250 hundredths.
     pub fn to_value(&self, units: i128) -> Bytes {
+        self.encode(&Amounts::of(units))
+    }
+
+    /// Returns the whole figure in the `value` of an entry, which can be [`ZERO_TOTAL`].
+    pub fn from_value(&self, value: &[u8]) -> Option<i128> {
+        Some(self.decode(value)?.total)
+    }
+
+    /// Returns the figure of each year or month in the `value` of an entry, unless it is zero.
+    pub fn parts_of(&self, value: &[u8]) -> Option<BTreeMap<String, i128>> {
+        Some(self.decode(value)?.parts)
+    }
+
+    pub(crate) fn encode(&self, amounts: &Amounts) -> Bytes {
+        let mut value = String::from(r#"{"total":"#);
+        self.push_number(amounts.total, &mut value);
+        for (period, units) in &amounts.parts {
+            value.extend([",\"", period.as_str(), "\":"]);
+            self.push_number(*units, &mut value);
+        }
+        value.push('}');
+        value.into()
+    }
+
+    fn push_number(&self, units: i128, out: &mut String) {
         let places = usize::from(self.places());
         let digits = format!("{:0width$}", units.unsigned_abs(), width = places + 1);
         let (whole, fraction) = digits.split_at(digits.len() - places);
 
         let sign = if units < 0 { "-" } else { "" };
         let point = if places > 0 { "." } else { "" };
-        let parts = [r#"{"total":"#, sign, whole, point, fraction, "}"];
-        parts.concat().into()
+        out.extend([sign, whole, point, fraction]);
     }
 
-    /// Reverses [`Total::to_value`]. It also reads [`ZERO_TOTAL`].
-    pub fn from_value(&self, value: &[u8]) -> Option<i128> {
-        let number = value.strip_prefix(br#"{"total":"#)?.strip_suffix(b"}")?;
-        units_of(str::from_utf8(number).ok()?, self.places())
+    pub(crate) fn decode(&self, value: &[u8]) -> Option<Amounts> {
+        let fields = value.strip_prefix(br#"{"total":"#)?.strip_suffix(b"}")?;
+        let mut fields = str::from_utf8(fields).ok()?.split(",\"");
+
+        let mut amounts = Amounts::of(units_of(fields.next()?, self.places())?);
+        for field in fields {
+            let (period, number) = field.split_once("\":")?;
+            let units = units_of(number, self.places())?;
+            amounts.parts.insert(period.to_owned(), units);
+        }
+        Some(amounts)
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
@@ -230,6 +323,10 @@ impl Total {
             } => (1, vec![reference], condition),
             Measure::Writes { reference } => (2, vec![reference], &None),
             Measure::Highest => (3, Vec::new(), &None),
+            Measure::Cells(cells) => {
+                out.extend([4, cells.places, cells.condition.is_some().into()]);
+                return cells.write(out);
+            }
         };
         out.extend([kind, self.places(), condition.is_some().into()]);
 
@@ -263,6 +360,10 @@ impl Total {
             },
             (2, 0, false) => Measure::Writes { reference: name()? },
             (3, 0, false) => Measure::Highest,
+            (4, ..=PLACES_MAX, _) => {
+                let measure = Measure::Cells(Cells::read(cursor, places, has_condition)?);
+                return Ok(Self { source, measure });
+            }
             _ => return Err(unknown("kind of total", kind).into()),
         };
 
@@ -277,7 +378,7 @@ impl Total {
 
 /// Returns the JSON number `text` in units of 10^-`places`, unless that needs rounding. As in
 /// rules, the spelling does not matter, so `5e2` is 500.
-fn units_of(text: &str, places: u8) -> Option<i128> {
+pub(super) fn units_of(text: &str, places: u8) -> Option<i128> {
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

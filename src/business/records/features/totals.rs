@@ -17,8 +17,10 @@ use bytes::Bytes;
 use consortium_application::{Block, Outcome};
 
 use super::step::{Growth, Step};
+use crate::encoding::cells::Shares;
 use crate::encoding::closing::marker;
 use crate::encoding::code::{Code, refused};
+use crate::encoding::fields::fields_of;
 use crate::encoding::paid::Stamp;
 use crate::encoding::rows::{self, ENTRY, Head, Version};
 use crate::encoding::totals::{Measure, Progress, Total};
@@ -39,21 +41,41 @@ const ITEM_WORK: u64 = 128;
 /// The further work of removing an entry, whose neighbours share its page but not its path in the
 /// map.
 const REMOVAL_WORK: u64 = 1 << 10;
+/// The work of finding one entry to which a line adds.
+const CELL_WORK: u64 = 512;
 
 /// Returns the work of finding what `bytes` of records add to this number of `totals`.
 fn reading_work(bytes: usize, totals: usize) -> u64 {
     (bytes * (4 + totals / 8)) as u64
 }
 
+/// Returns the further work that `record` causes if `kept` has lines or cells.
+fn cell_work(kept: &Kept, record: &[u8]) -> u64 {
+    let Measure::Cells(cells) = &kept.total.measure else {
+        return 0;
+    };
+    reading_work(record.len(), 1) + CELL_WORK * cells.entries_max(record) as u64
+}
+
 /// Returns the most work that the totals cause if a vote removes the record `version` at `key`.
 pub(super) fn removal_work(totals: &Totals, key: &[u8], version: &Version) -> u64 {
-    let count = totals.over(key).len();
-    match &version.value {
-        Some(value) if count > 0 => {
-            reading_work(value.len(), count) + (count * LEAF_BYTES_MAX) as u64
-        }
-        Some(_) | None => 0,
+    let totals = totals.over(key);
+    let Some(value) = &version.value else {
+        return 0;
+    };
+    if totals.is_empty() {
+        return 0;
     }
+
+    let mut work = reading_work(value.len(), totals.len());
+    for kept in totals {
+        let mut entries = 1;
+        if let Measure::Cells(cells) = &kept.total.measure {
+            entries = cells.entries_max(value);
+        }
+        work += cell_work(kept, value) + (entries * LEAF_BYTES_MAX) as u64;
+    }
+    work
 }
 
 impl Step<'_, '_> {
@@ -77,13 +99,21 @@ impl Step<'_, '_> {
         new: Option<&[u8]>,
         shifts: &mut Shifts,
     ) -> Result<(), Outcome> {
-        let totals = self.spaces.totals.over(key).len();
-        if totals == 0 {
+        let totals = self.spaces.totals.over(key);
+        if totals.is_empty() {
             return Ok(());
         }
 
         let bytes = old.unwrap_or_default().len() + new.unwrap_or_default().len();
-        self.meter.long(reading_work(bytes, totals))?;
+        let mut work = reading_work(bytes, totals.len());
+        for record in [old, new].into_iter().flatten() {
+            work += totals
+                .iter()
+                .map(|kept| cell_work(kept, record))
+                .sum::<u64>();
+        }
+        self.meter.long(work)?;
+
         let entries = self.spaces.totals.add_change(key, old, new, shifts);
         self.meter.keys(entries)
     }
@@ -156,7 +186,7 @@ impl Step<'_, '_> {
         let current = self.declared_totals();
         let progress_entries = current.len() + declared.len();
         for total in declared.iter().filter(|total| !current.contains(total)) {
-            let needs_all = matches!(total.measure, Measure::Sum { .. } | Measure::Count { .. });
+            let needs_all = !matches!(total.measure, Measure::Writes { .. } | Measure::Highest);
             if needs_all && self.spaces.closings.has_dropped(&total.source) {
                 let why = b": a new total cannot count the records that have been closed";
                 let why = [b"space ", &total.source[..], why].concat();
@@ -259,8 +289,15 @@ impl Counter<'_> {
             }
 
             let value = value.unwrap_or_default();
-            self.work += reading_work(value.len(), 1);
-            if let Some((group, units)) = kept.total.contribution(key, value) {
+            self.work += reading_work(value.len(), 1) + cell_work(kept, value);
+            if let Measure::Cells(cells) = &kept.total.measure {
+                let mut shares = Shares::new();
+                cells.add_record(&fields_of(value).unwrap_or_default(), 1, &mut shares);
+                for (rest, amounts) in shares {
+                    all.add_amounts(kept, rest.as_bytes(), &amounts);
+                    writers.insert(Bytes::from(rest), &head.version);
+                }
+            } else if let Some((group, units)) = kept.total.contribution(key, value) {
                 all.add(kept, &group, units);
                 writers.insert(group, &head.version);
             }

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use consortium_application::read::{ReadError, unknown};
 
 use super::draft::Draft;
+use crate::encoding::cells::{Amounts, Shares};
 use crate::encoding::fields::fields_of;
 use crate::encoding::rows::{self, ENTRY, Head, TOTAL_NUMBER, Version};
 use crate::encoding::totals::{
@@ -44,7 +45,7 @@ pub(crate) struct Totals {
 pub(crate) struct Shift {
     kept: Arc<Kept>,
     /// The amount to add, or the number to reach if the total is the highest one.
-    units: i128,
+    amounts: Amounts,
 }
 
 /// The effects of some changes, by the keys of the totals' entries.
@@ -52,41 +53,46 @@ pub(crate) struct Shift {
 pub(crate) struct Shifts(pub(crate) BTreeMap<Bytes, Shift>);
 
 impl Kept {
-    fn figure(&self, stored: Option<&[u8]>) -> i128 {
-        let figure = stored.map_or(Some(0), |value| self.total.from_value(value));
-        figure.expect("a stored total must decode")
-    }
-
-    /// Combines a figure with the `units` of a further record.
-    fn combine(&self, figure: i128, units: i128) -> i128 {
-        if self.total.measure == Measure::Highest {
-            figure.max(units)
-        } else {
-            figure.saturating_add(units)
-        }
+    fn amounts(&self, stored: Option<&[u8]>) -> Amounts {
+        let amounts = stored.map(|value| self.total.decode(value));
+        amounts.map_or_else(Amounts::default, |amounts| {
+            amounts.expect("a stored total must decode")
+        })
     }
 }
 
 impl Shift {
+    fn amounts_after(&self, stored: Option<&[u8]>) -> Amounts {
+        let mut amounts = self.kept.amounts(stored);
+        self.kept.total.combine(&mut amounts, &self.amounts);
+        amounts
+    }
+
     /// Returns the entry's value after the shift, or `None` if it is zero.
     pub(crate) fn applied_to(&self, stored: Option<&[u8]>) -> Option<Bytes> {
-        let after = self.kept.combine(self.kept.figure(stored), self.units);
-        (after != 0).then(|| self.kept.total.to_value(after))
+        let after = self.amounts_after(stored);
+        (!after.is_zero()).then(|| self.kept.total.encode(&after))
     }
 
     /// Returns by how much the shift raises the entry.
     pub(crate) fn rise_from(&self, stored: Option<&[u8]>) -> i128 {
-        let before = self.kept.figure(stored);
-        self.kept.combine(before, self.units) - before
+        self.amounts_after(stored).total - self.kept.amounts(stored).total
     }
 }
 
 impl Shifts {
     pub(crate) fn add(&mut self, kept: &Arc<Kept>, group: &[u8], units: i128) {
-        let key = [&kept.prefix, group].concat().into();
-        let kept = Arc::clone(kept);
-        let shift = self.0.entry(key).or_insert(Shift { kept, units: 0 });
-        shift.units = shift.kept.combine(shift.units, units);
+        self.add_amounts(kept, group, &Amounts::of(units));
+    }
+
+    /// Adds `amounts` to the entry whose key has `rest` after the total's prefix.
+    pub(crate) fn add_amounts(&mut self, kept: &Arc<Kept>, rest: &[u8], amounts: &Amounts) {
+        let key = [&kept.prefix, rest].concat().into();
+        let shift = self.0.entry(key).or_insert_with(|| Shift {
+            kept: Arc::clone(kept),
+            amounts: Amounts::default(),
+        });
+        kept.total.combine(&mut shift.amounts, amounts);
     }
 }
 
@@ -210,7 +216,22 @@ impl Totals {
             let measure = |fields| kept.total.measure_record(key, fields);
             let before = old.as_deref().and_then(measure);
             let after = new.as_deref().and_then(measure);
-            let effects = match kept.total.measure {
+            let effects = match &kept.total.measure {
+                Measure::Cells(_) if !is_counted => continue,
+                Measure::Cells(cells) => {
+                    let mut shares = Shares::new();
+                    for (fields, sign) in [(&old, -1), (&new, 1)] {
+                        cells.add_record(fields.as_deref().unwrap_or_default(), sign, &mut shares);
+                    }
+
+                    // A line that stays as it is costs no key.
+                    shares.retain(|_, amounts| !amounts.is_zero());
+                    for (rest, amounts) in &shares {
+                        shifts.add_amounts(kept, rest.as_bytes(), amounts);
+                    }
+                    count += shares.len();
+                    continue;
+                }
                 // The count would miss a key that is removed before it gets there.
                 Measure::Highest if !is_counted || before.is_none() => [before.or(after), None],
                 Measure::Highest => continue,

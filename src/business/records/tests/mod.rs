@@ -1,6 +1,7 @@
 //! `records` as its signers, readers and hosts see it.
 
 mod agreements;
+mod cells;
 mod closings;
 mod confidential;
 mod conversion;

@@ -72,7 +72,7 @@ impl Ledger {
     }
 
     /// Returns the entries under `prefix` by the rest of their keys, as a proof shows them.
-    fn listed(&self, prefix: &str) -> BTreeMap<String, Version> {
+    pub(super) fn listed(&self, prefix: &str) -> BTreeMap<String, Version> {
         let query = Query::List(Range::of(prefix.to_owned()), None);
         let entries = self.ask(query).entries.into_iter();
         let named = entries.map(|entry| {
@@ -100,7 +100,7 @@ impl Ledger {
     }
 
     /// Executes empty blocks until no total is incomplete, and returns their number.
-    fn complete_totals(&mut self) -> usize {
+    pub(super) fn complete_totals(&mut self) -> usize {
         let mut blocks = 0;
         while self.records.usage().removals > 0 {
             self.block(&[]);
@@ -291,6 +291,7 @@ impl Model {
                     assert_eq!(figures, self.recount(true, condition.is_some()));
                 }
                 Measure::Count { .. } => assert_eq!(figures, self.recount(false, true)),
+                Measure::Cells(_) => unreachable!("format 6 has no cells"),
                 Measure::Writes { .. } => {
                     for group in &changed {
                         let before = previous.get(total).map(|all| all.get(group).unwrap_or(&0));

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use consortium_records::unstable::{Measure, ZERO_TOTAL, is_total_key};
+use consortium_records::unstable::{TOTALS, ZERO_TOTAL};
 use consortium_records::{Mode, Who, raw_fields};
-use consortium_rules::{Case, Example, Rule, names_signer};
+use consortium_rules::unstable::{Scalar, evaluate_first};
+use consortium_rules::{Case, Context, Example, Rule, Stored, names_signer};
 
 use super::{Finding, Report};
 use crate::book::Rulebook;
+use crate::derive::privacy::names_in;
 use crate::derive::rules::formula_message;
-use crate::derive::{Fields, Incomplete, is_same};
-use crate::private::{Group, PrivateWrite, View};
+use crate::derive::{Fields, Incomplete, Purpose, is_same};
+use crate::private::{Group, PrivateRule, PrivateWrite, View};
 use crate::read::{Step, TestCase, Values};
 use crate::space::Space;
 
@@ -87,7 +89,8 @@ impl Ledger<'_> {
 
         let before = totals_of(self.book, &self.records);
         example.state = self.records.clone();
-        example.state.extend(before);
+        example.state.extend(before.clone());
+        example.fallbacks = zero_totals();
         example.written = self.times.clone();
         if let Err(problem) = complete(space, example) {
             return match &case.rejected {
@@ -103,19 +106,11 @@ impl Ledger<'_> {
         for (key, value) in &changes {
             store(&mut after, key, value);
         }
-        for (key, total) in totals_of(self.book, &after) {
-            example.state.entry(key.clone()).or_insert_with(zero);
-            example.changes.insert(key, Some(total));
+        for key in before.into_keys() {
+            example.changes.insert(key, None);
         }
-        for key in example
-            .state
-            .keys()
-            .filter(|key| is_total_key(key.as_bytes()))
-        {
-            example
-                .changes
-                .entry(key.clone())
-                .or_insert_with(|| Some(zero()));
+        for (key, total) in totals_of(self.book, &after) {
+            example.changes.insert(key, Some(total));
         }
 
         outcome(&mut case, space)?;
@@ -129,7 +124,6 @@ impl Ledger<'_> {
 
     /// Compares the fields and totals that `step` expects with those after it.
     fn check_expected(&self, step: &Step) -> Result<(), String> {
-        let totals = totals_of(self.book, &self.records);
         for (key, expected) in &step.expected {
             let (Some(space), Some(record)) =
                 (self.book.space_of(key.as_bytes()), self.records.get(key))
@@ -139,17 +133,16 @@ impl Ledger<'_> {
 
             let fields = Fields::parse(record.as_bytes());
             for (name, wanted) in raw_fields(expected.as_bytes()).unwrap_or_default() {
-                let total = space.total(&name).and_then(|declared| {
-                    totals.get(&(declared.total.key_prefix() + &key[space.prefix.len()..]))
-                });
-                let total = total.map(|total| Fields::parse(total.as_bytes()));
-                let found = match &total {
-                    Some(total) => total.get("total"),
-                    None => fields.get(&name),
+                let is_field = fields.get(&name).is_some() || space.field(&name).is_some();
+                let found = if is_field {
+                    fields.get(&name).map(str::to_owned)
+                } else {
+                    let figure = self.figure(space, key, &name);
+                    Some(figure.map_err(|why| format!("cannot expect {name} of {key}: {why}"))?)
                 };
 
-                if !is_same(found, Some(&wanted)) {
-                    let found = found.unwrap_or("absent");
+                if !is_same(found.as_deref(), Some(&wanted)) {
+                    let found = found.as_deref().unwrap_or("absent");
                     return Err(format!(
                         "expected {name} of {key} to be {wanted}, but it is {found}"
                     ));
@@ -157,6 +150,26 @@ impl Ledger<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the number that `source`, such as `stock["eur"]`, stands for in the record `key`.
+    fn figure(&self, space: &Space, key: &str, source: &str) -> Result<String, String> {
+        let expanded = names_in(&self.book.spaces).expand(source, space, Purpose::Formula)?;
+        let formula = PrivateRule::of_formula(space, "figure", &expanded.text)?;
+
+        let mut example = Example::default();
+        example.key = key.into();
+        example.new = self.records.get(key).cloned();
+        example.state = self.records.clone();
+        example.state.extend(totals_of(self.book, &self.records));
+        example.fallbacks = zero_totals();
+
+        let steps = &mut example.steps();
+        match evaluate_first(&formula.compiled, &mut example, steps) {
+            Ok(Scalar::Number(number)) => Ok(number),
+            Ok(Scalar::Null | Scalar::Bool(_) | Scalar::Text(_)) => Err("it is no number".into()),
+            Err(reason) => Err(reason.to_string()),
+        }
     }
 }
 
@@ -167,8 +180,9 @@ fn store(records: &mut Values, key: &str, value: &Option<String>) {
     };
 }
 
-fn zero() -> String {
-    String::from_utf8_lossy(ZERO_TOTAL).into()
+/// As on the ledger, a total without an entry is zero.
+fn zero_totals() -> Values {
+    Values::from([(TOTALS.into(), String::from_utf8_lossy(ZERO_TOTAL).into())])
 }
 
 /// Returns `old` with the fields of `set`, and without the computed ones that `set` does not state.
@@ -184,33 +198,16 @@ fn apply(space: &Space, old: Option<&str>, set: &str) -> Result<String, String> 
     Ok(String::from_utf8_lossy(&fields.to_json()).into())
 }
 
-/// Returns the entries of all totals over `records`, including a zero for each record's own.
+/// Returns the entries of all totals over `records`.
 fn totals_of(book: &Rulebook, records: &Values) -> Values {
     let mut entries = Values::new();
     for space in &book.spaces {
         let declared = space.totals.iter().map(|declared| &declared.total);
         for total in declared.chain(&space.kept_totals) {
-            let mut groups = BTreeMap::new();
-            for (key, record) in records {
-                if let Some(name) = key.as_bytes().strip_prefix(&space.prefix[..]) {
-                    groups.entry(name.to_vec()).or_insert(0);
-                }
-                if let Some((group, units)) = total.contribution(key.as_bytes(), record.as_bytes())
-                {
-                    let sum = groups.entry(group.into()).or_insert(0);
-                    *sum = match total.measure {
-                        Measure::Highest => units.max(*sum),
-                        Measure::Sum { .. } | Measure::Count { .. } | Measure::Writes { .. } => {
-                            units + *sum
-                        }
-                    };
-                }
-            }
-
-            let prefix = total.key_prefix();
-            for (group, units) in groups {
-                let key = format!("{prefix}{}", String::from_utf8_lossy(&group));
-                entries.insert(key, String::from_utf8_lossy(&total.to_value(units)).into());
+            let records = records.iter();
+            let records = records.map(|(key, record)| (key.as_bytes(), record.as_bytes()));
+            for (key, value) in total.recount(records) {
+                entries.insert(key, String::from_utf8_lossy(&value).into());
             }
         }
     }
@@ -224,13 +221,7 @@ fn complete(space: &Space, example: &mut Example) -> Result<(), String> {
         return Ok(());
     }
 
-    let view = |value: Option<&String>| match value {
-        Some(json) => View::Value {
-            json: json.clone().into(),
-            hidden: [].into(),
-        },
-        None => View::Absent,
-    };
+    let view = |value: Option<&String>| view_of(value.map(String::as_bytes).into());
     let mut write = PrivateWrite {
         key: example.key.clone().into(),
         old: view(example.old.as_ref()),
@@ -254,14 +245,22 @@ fn complete(space: &Space, example: &mut Example) -> Result<(), String> {
             }
         };
 
-        let name = String::from_utf8_lossy(&key).into_owned();
-        let total = is_total_key(&key).then(zero);
-        let before = example.state.get(&name).or(total.as_ref());
-        let after = example.changes.get(&name).map_or(before, Option::as_ref);
-        if let Some(time) = example.written.get(&name) {
+        if let Some(time) = example.written.get(&*String::from_utf8_lossy(&key)) {
             write.written.insert(key.clone(), *time);
         }
-        write.others.insert(key, (view(before), view(after)));
+        let before = view_of(example.get(&key).unwrap_or(Stored::Absent));
+        let after = view_of(example.after(&key).unwrap_or(Stored::Absent));
+        write.others.insert(key, (before, after));
+    }
+}
+
+fn view_of(stored: Stored<'_>) -> View {
+    let Stored::Plain(json) = stored else {
+        return View::Absent;
+    };
+    View::Value {
+        json: json.to_vec().into(),
+        hidden: [].into(),
     }
 }
 

@@ -11,6 +11,7 @@
 //! - A value that is computed from a private one has no further reader, unless the rulebook states
 //!   its readers. Enforced by `infer_readers`.
 
+pub(crate) mod cells;
 mod complete;
 mod formulas;
 mod names;
@@ -42,13 +43,19 @@ pub struct SpaceTotal {
     pub unit: Option<String>,
     /// The decimal places of that field.
     pub places: u8,
+    /// The fields whose values choose one of its cells.
+    pub per: Vec<String>,
+    /// The values that each of those fields can have, if it has `one_of`.
+    pub choices: Vec<Vec<String>>,
+    /// The date whose month divides each cell further.
+    pub month: Option<String>,
     /// The total's definition, and the keys under which rules find the results.
     pub total: Total,
     /// Whether it needs a private field, so that readers work it out instead of the members.
     pub is_private: bool,
     /// The name of the space whose records are added up.
     pub source: String,
-    /// Their field that refers to the record.
+    /// Their field that refers to the record. That of a line has a name such as `lines.product`.
     pub reference: String,
     /// All their fields on which the total depends.
     pub inputs: Vec<String>,
@@ -59,6 +66,22 @@ pub struct SpaceTotal {
 }
 
 impl SpaceTotal {
+    /// Returns the field that it adds up, as [`Space::field_at`] takes it, unless it is a count.
+    pub fn summed(&self) -> Option<&str> {
+        if let Measure::Cells(cells) = &self.total.measure {
+            return cells.summed.as_deref();
+        }
+        let Measure::Sum { field, .. } = &self.total.measure else {
+            return None;
+        };
+        Some(field)
+    }
+
+    /// Returns whether it adds up lines or has cells.
+    pub fn has_lines_or_cells(&self) -> bool {
+        matches!(self.total.measure, Measure::Cells(_))
+    }
+
     /// Returns the public counter that rises whenever this total may have changed.
     pub fn counter(&self) -> Total {
         Total {

@@ -4,11 +4,14 @@
 //! lookup of its key. Approvers compare the results, so the generated text must not change.
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
+use std::ops::Range;
 
 use consortium_rules::LARGE_RULES_BYTES_MAX;
-use consortium_rules::unstable::{FreeName, free_names};
+use consortium_rules::unstable::{FreeName, free_names, selector_at};
 
 use super::SpaceTotal;
+use super::cells::{Period, Selection};
 use crate::compile::{list, literal};
 use crate::field::{Field, Kind};
 use crate::space::Space;
@@ -22,6 +25,8 @@ const LOOKUPS: [&str; 4] = ["get", "after", "written", "signed"];
 
 /// The most references in one path. Each is a lookup for every member.
 const REFERENCES_MAX: usize = 4;
+/// The most totals inside each other's indexes, which bounds the recursion.
+const NESTED_CELLS_MAX: usize = 4;
 
 /// The possible meanings of the short names in one rulebook.
 #[derive(Clone, Copy)]
@@ -61,6 +66,110 @@ pub(crate) struct Input {
     pub(crate) space: String,
     pub(crate) name: String,
     pub(crate) is_total: bool,
+}
+
+/// What the start of a path stands for.
+enum Meaning<'a> {
+    Text(String),
+    /// A total of the record `name`, as the function `lookup` sees it.
+    Total {
+        declared: &'a SpaceTotal,
+        lookup: &'static str,
+        name: String,
+    },
+}
+
+/// An expression whose names are being replaced, from left to right.
+struct Expansion<'a, 's> {
+    names: Names<'a>,
+    source: &'s str,
+    space: &'a Space,
+    purpose: Purpose<'s>,
+    waiting: Peekable<std::vec::IntoIter<FreeName<'s>>>,
+    found: Expanded,
+}
+
+impl Expansion<'_, '_> {
+    /// Expands a part of the source, which is inside the indexes of `depth` totals.
+    fn part(&mut self, part: Range<usize>, depth: usize) -> Result<String, String> {
+        let mut expanded = String::new();
+        let mut copied = part.start;
+        while let Some(name) = self.waiting.next_if(|name| name.offset() < part.end) {
+            let (range, text) = match name {
+                FreeName::Call {
+                    function: "date",
+                    end,
+                    has_several_arguments: false,
+                } => (end..end, format!(", {}", literal(self.names.zone))),
+                FreeName::Call { function, .. } => {
+                    if LOOKUPS.contains(&function) {
+                        self.found.built_in.insert(format!("{function}()"));
+                    }
+                    continue;
+                }
+                FreeName::Path { start, words } => {
+                    let (text, end) = self.path(&words, depth)?;
+                    (start..end, text)
+                }
+            };
+
+            expanded += &self.source[copied..range.start];
+            expanded += &text;
+            copied = range.end;
+            if expanded.len() > LARGE_RULES_BYTES_MAX {
+                return Err("with its short names replaced, this has over 16,384 bytes".into());
+            }
+        }
+
+        expanded += &self.source[copied..part.end];
+        Ok(expanded)
+    }
+
+    /// Returns the expression for the start of a path, and the end of the text that it replaces.
+    fn path(&mut self, words: &[(&str, usize)], depth: usize) -> Result<(String, usize), String> {
+        let texts = Vec::from_iter(words.iter().map(|(word, _)| *word));
+        let found = &mut self.found;
+        let (meaning, count) = self.names.path(&texts, self.space, self.purpose, found)?;
+
+        let end = words[count - 1].1;
+        match meaning {
+            Meaning::Text(text) => Ok((text, end)),
+            Meaning::Total {
+                declared,
+                lookup,
+                name,
+            } => {
+                let (selection, end) = match declared.total.cells() {
+                    Some(_) => self.selection(end, depth)?,
+                    None => (Selection::default(), end),
+                };
+                Ok((selection.read(declared, lookup, &name)?, end))
+            }
+        }
+    }
+
+    /// Reads the indexes and the month that follow a total at `start`, and returns where they end.
+    fn selection(&mut self, start: usize, depth: usize) -> Result<(Selection, usize), String> {
+        let mut selection = Selection::default();
+        let mut end = start;
+        while selection.period == Period::All
+            && let Some(selector) = selector_at(self.source, end)
+            && matches!(selector.method, None | Some("inMonth" | "upToMonth"))
+        {
+            if depth == NESTED_CELLS_MAX {
+                return Err("too many totals are inside each other's indexes".into());
+            }
+
+            end = selector.argument.end + 1;
+            let argument = self.part(selector.argument, depth + 1)?;
+            match selector.method {
+                None => selection.values.push(argument),
+                Some("inMonth") => selection.period = Period::InMonth(argument),
+                Some(_) => selection.period = Period::UpToMonth(argument),
+            }
+        }
+        Ok((selection, end))
+    }
 }
 
 /// A record that a path has reached.
@@ -110,48 +219,31 @@ impl<'a> Names<'a> {
         space: &'a Space,
         purpose: Purpose<'_>,
     ) -> Result<Expanded, String> {
-        let mut expanded = Expanded::default();
-        let mut copied = 0;
-        for name in free_names(source).map_err(|error| error.message)? {
-            let (range, text) = match name {
-                FreeName::Call {
-                    function: "date",
-                    end,
-                    has_several_arguments: false,
-                } => (end..end, format!(", {}", literal(self.zone))),
-                FreeName::Call { function, .. } => {
-                    if LOOKUPS.contains(&function) {
-                        expanded.built_in.insert(format!("{function}()"));
-                    }
-                    continue;
-                }
-                FreeName::Path { start, words } => {
-                    let names = Vec::from_iter(words.iter().map(|(word, _)| *word));
-                    let (text, count) = self.path(&names, space, purpose, &mut expanded)?;
-                    (start..words[count - 1].1, text)
-                }
-            };
+        let free = free_names(source).map_err(|error| error.message)?;
+        let mut expansion = Expansion {
+            names: self,
+            source,
+            space,
+            purpose,
+            waiting: free.into_iter().peekable(),
+            found: Expanded::default(),
+        };
 
-            expanded.text += &source[copied..range.start];
-            expanded.text += &text;
-            copied = range.end;
-            if expanded.text.len() > LARGE_RULES_BYTES_MAX {
-                return Err("with its short names replaced, this has over 16,384 bytes".into());
-            }
-        }
-
-        expanded.text += &source[copied..];
-        Ok(expanded)
+        let text = expansion.part(0..source.len(), 0)?;
+        Ok(Expanded {
+            text,
+            ..expansion.found
+        })
     }
 
-    /// Returns the expression for the start of a path, and the number of `words` that it replaces.
+    /// Returns the meaning of the start of a path, and the number of `words` that it has.
     fn path(
         self,
         words: &[&str],
         space: &'a Space,
         purpose: Purpose<'_>,
         found: &mut Expanded,
-    ) -> Result<(String, usize), String> {
+    ) -> Result<(Meaning<'a>, usize), String> {
         let first = words[0];
         let mut place = match purpose {
             Purpose::RuleOf(name) => Place::named(space, name, "after"),
@@ -171,7 +263,7 @@ impl<'a> Names<'a> {
             return self.follow(place, words, purpose, found);
         }
         if let Some(companies) = space.company_groups.get(first) {
-            return Ok((list(companies), 1));
+            return Ok((Meaning::Text(list(companies)), 1));
         }
         if !BUILT_IN.contains(&first) {
             return Err(space.no_such_field(first));
@@ -184,18 +276,18 @@ impl<'a> Names<'a> {
 
         found.built_in.insert(first.into());
         match (first, purpose) {
-            ("today", _) => return Ok((self.today(), 1)),
-            ("written", Purpose::Formula) => return Ok(("written(key)".into(), 1)),
+            ("today", _) => return Ok((Meaning::Text(self.today()), 1)),
+            ("written", Purpose::Formula) => return Ok((Meaning::Text("written(key)".into()), 1)),
             ("key", Purpose::RuleOf(name)) => {
-                return Ok((format!("({})", whole_key(space, name)), 1));
+                return Ok((Meaning::Text(format!("({})", whole_key(space, name))), 1));
             }
             ("old", _) => place.value = "old".into(),
             ("new", _) => {}
-            _ => return Ok((first.into(), 1)),
+            _ => return Ok((Meaning::Text(first.into()), 1)),
         }
 
-        let (text, count) = self.follow(place, &words[1..], purpose, found)?;
-        Ok((text, count + 1))
+        let (meaning, count) = self.follow(place, &words[1..], purpose, found)?;
+        Ok((meaning, count + 1))
     }
 
     /// Selects `words` from `place` for as long as they are references.
@@ -205,7 +297,7 @@ impl<'a> Names<'a> {
         words: &[&str],
         purpose: Purpose<'_>,
         found: &mut Expanded,
-    ) -> Result<(String, usize), String> {
+    ) -> Result<(Meaning<'a>, usize), String> {
         let is_old = place.value == "old";
         let records = if is_old { "get" } else { "after" };
         let totals = if purpose == Purpose::Formula {
@@ -221,10 +313,10 @@ impl<'a> Names<'a> {
             if total.is_none() && field.is_none() {
                 return match *word {
                     // Older records can have fields that the rulebook no longer declares.
-                    _ if via.is_empty() => Ok((place.value, 0)),
+                    _ if via.is_empty() => Ok((Meaning::Text(place.value), 0)),
                     "written" => {
                         let key = whole_key(place.space, &place.name);
-                        Ok((format!("written({key})"), count))
+                        Ok((Meaning::Text(format!("written({key})")), count))
                     }
                     _ => Err(place.space.no_such_field(word)),
                 };
@@ -237,14 +329,18 @@ impl<'a> Names<'a> {
                 is_total: total.is_some(),
             });
             if let Some(declared) = total {
-                let prefix = literal(&declared.total.key_prefix());
-                return Ok((format!("{totals}({prefix} + {}).total", place.name), count));
+                let meaning = Meaning::Total {
+                    declared,
+                    lookup: totals,
+                    name: place.name,
+                };
+                return Ok((meaning, count));
             }
 
             let value = format!("{}.{word}", place.value);
             let target = field.and_then(|field| self.target(field));
             let (Some(target), true) = (target, count < words.len()) else {
-                return Ok((value, count));
+                return Ok((Meaning::Text(value), count));
             };
             if !target.is_enforced() {
                 return Err(format!(
@@ -258,7 +354,7 @@ impl<'a> Names<'a> {
             place = Place::named(target, &value, records);
             via.push((*word).into());
         }
-        Ok((place.value, 0))
+        Ok((Meaning::Text(place.value), 0))
     }
 
     /// Returns the space that `field` refers to.

@@ -50,7 +50,7 @@ pub(crate) fn infer_readers(spaces: &mut [Space]) -> Result<(), Flaw> {
     Ok(())
 }
 
-fn names_in(spaces: &[Space]) -> Names<'_> {
+pub(crate) fn names_in(spaces: &[Space]) -> Names<'_> {
     Names { spaces, zone: "" }
 }
 
@@ -177,6 +177,11 @@ fn readers_of_total(
         let readers = lasting_readers(source, name)?;
         if readers.is_empty() {
             continue;
+        }
+        if total.has_lines_or_cells() {
+            return Err(format!(
+                "only the members can keep a total of lines or with per, but {name} is private"
+            ));
         }
 
         let mut own = companies(readers, source, space);

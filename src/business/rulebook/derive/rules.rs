@@ -135,6 +135,12 @@ impl<'a> Names<'a> {
 
         let mut conditions = BTreeSet::new();
         for total in self.running_totals(space) {
+            if total.reference.contains('.') {
+                return Err(format!(
+                    "a formula of {} cannot use {}, to which its own lines refer",
+                    space.name, total.name
+                ));
+            }
             let prefix = literal(&total.counter().key_prefix());
             let key = format!("{prefix} + new.{}", total.reference);
             conditions.insert(format!("after({key}).total == get({key}).total + 1"));
@@ -152,6 +158,14 @@ impl<'a> Names<'a> {
         }))
     }
 
+    /// Returns the condition that the record which `name` stands for meets `limit`.
+    fn limit_of(self, limit: &Limit<'a>, name: &str) -> Result<String, String> {
+        let rule = self.expand(limit.source, limit.space, Purpose::RuleOf(name))?;
+
+        // The line break ends a comment.
+        Ok(format!("({}\n)", rule.text.trim_ascii()))
+    }
+
     /// Returns the rule that checks `limit` for the records that a record of `space` refers to.
     fn limit_rule(self, space: &'a Space, limit: &Limit<'a>) -> Result<Option<Generated>, String> {
         let mut totals = limit.totals.clone();
@@ -165,23 +179,32 @@ impl<'a> Names<'a> {
 
         let mut conditions = Vec::new();
         for name in references {
-            let reference = space.field(name).expect("a total must have a reference");
+            let (reference, column) = space.field_at(name).expect("a total must have a reference");
             let mut records = vec!["new"];
-            if space.is_deletable || !space.keeps(name) {
+            if space.is_deletable || !space.keeps(&reference.name) {
                 records.push("old");
             }
 
             for record in records {
-                let target = format!("{record}.{name}");
-                let rule = self.expand(limit.source, limit.space, Purpose::RuleOf(&target))?;
-                let mut choices = vec![format!("{record} == null")];
                 // An old record can be from before a rulebook added the reference.
-                if reference.is_optional || record == "old" {
+                let may_lack = |field: &Field| field.is_optional || record == "old";
+                let mut choices = vec![format!("{record} == null")];
+                if may_lack(reference) {
                     choices.push(is_absent(record, reference));
                 }
 
-                // The line break ends a comment.
-                choices.push(format!("({}\n)", rule.text.trim_ascii()));
+                let value = format!("{record}.{}", reference.name);
+                let Some(column) = column else {
+                    choices.push(self.limit_of(limit, &value)?);
+                    conditions.push(format!("({})", choices.join(" || ")));
+                    continue;
+                };
+
+                let mut holds = self.limit_of(limit, &format!("_line.{}", column.name))?;
+                if may_lack(column) {
+                    holds = format!("{} || {holds}", is_absent("_line", column));
+                }
+                choices.push(format!("{value}.all(_line, {holds})"));
                 conditions.push(format!("({})", choices.join(" || ")));
             }
         }

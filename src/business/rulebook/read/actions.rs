@@ -141,6 +141,12 @@ impl Reader<'_> {
             if field.is_some_and(|field| field.is_erasable) {
                 return Err(item.error("an action cannot depend on an erasable field"));
             }
+            let total = self.names.total(input);
+            if total.is_some_and(|total| total.has_lines_or_cells()) {
+                return Err(item.error(
+                    "an action cannot depend on a total of lines or with per: check it in a rule",
+                ));
+            }
         }
         self.inputs.extend(expanded.inputs);
 

@@ -6,8 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use consortium_records::unstable::Measure;
-
 use super::is_invisible;
 use super::item::{Item, Table};
 use super::totals::named_field;
@@ -99,6 +97,10 @@ pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space]) -> Result<(), Error>
         for (item, field) in table.entries("fields")?.into_iter().zip(&mut space.fields) {
             add_to_field(item, field, &mut siblings)?;
             units.insert((space.name.clone(), field.name.clone()), field.unit.clone());
+            for column in field.columns() {
+                let path = format!("{}.{}", field.name, column.name);
+                units.insert((space.name.clone(), path), column.unit.clone());
+            }
         }
         for (item, total) in table.entries("totals")?.into_iter().zip(&mut space.totals) {
             total.label = siblings.of(item)?;
@@ -106,12 +108,9 @@ pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space]) -> Result<(), Error>
     }
 
     for total in spaces.iter_mut().flat_map(|space| &mut space.totals) {
-        if let Measure::Sum { field, places, .. } = &total.total.measure {
-            total.places = *places;
-            total.unit = units
-                .get(&(total.source.clone(), field.clone()))
-                .cloned()
-                .flatten();
+        if let Some(path) = total.summed() {
+            let unit = units.get(&(total.source.clone(), path.to_owned()));
+            total.unit = unit.cloned().flatten();
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Reads the totals of a space, which add up the records that refer to one of its own.
 
-use consortium_records::unstable::{Measure, Total};
+use consortium_records::unstable::{CELL_FIELDS_MAX, Cells, Measure, Total};
 
 use super::cases::named_space;
 use super::item::{Item, Table};
@@ -8,6 +8,56 @@ use crate::derive::SpaceTotal;
 use crate::error::Error;
 use crate::field::{Field, Kind};
 use crate::space::Space;
+
+/// The records that a total adds up, or their lines.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    space: &'a Space,
+    lines: Option<&'a Field>,
+}
+
+/// A field of a [`Source`].
+struct Found<'a> {
+    /// Its name, which is preceded by that of the lines and a dot if it is a field of a line.
+    path: String,
+    field: &'a Field,
+}
+
+impl<'a> Source<'a> {
+    fn fields(self) -> Vec<Found<'a>> {
+        let mut all = Vec::new();
+        for field in &self.space.fields {
+            let path = field.name.clone();
+            all.push(Found { path, field });
+        }
+        if let Some(lines) = self.lines {
+            for field in lines.columns() {
+                let path = format!("{}.{}", lines.name, field.name);
+                all.push(Found { path, field });
+            }
+        }
+        all
+    }
+
+    /// Returns the field of the record or of a line that `item` calls `name`.
+    fn find(self, item: Item<'_>, name: &str) -> Result<Found<'a>, Error> {
+        let mut all = self.fields();
+        all.retain(|found| found.path == name || found.field.name == name);
+        if all.len() > 1 {
+            return Err(item.error(&format!(
+                "both the record and its lines have a field {name}: rename one of them"
+            )));
+        }
+
+        match all.pop() {
+            Some(found) => Ok(found),
+            None => named_field(item, name, self.space).map(|field| Found {
+                path: name.into(),
+                field,
+            }),
+        }
+    }
+}
 
 /// Reads the total that `item` declares in `target`. `spaces` are all those of the file.
 pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<SpaceTotal, Error> {
@@ -17,21 +67,20 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
         return Err(item.key_error(&format!("the space already has a field {name}")));
     }
 
-    let table = item
-        .table()?
-        .only(&["sum", "count", "by", "where", "label"])?;
+    let settings = ["sum", "count", "by", "where", "per", "label"];
+    let table = item.table()?.only(&settings)?;
     let (source, summed) = match (table.get("sum"), table.get("count")) {
         (Some(sum), None) => {
-            let Some((space, field)) = sum.string()?.split_once('.') else {
-                return Err(sum.must_be("a space and its field, such as \"invoices.amount\""));
-            };
-            let source = named_space(sum, space, spaces)?;
-            (source, Some(named_field(sum, field, source)?))
+            let (source, summed) = summed(sum, spaces)?;
+            (source, Some(summed))
         }
-        (None, Some(count)) => (named_space(count, count.string()?, spaces)?, None),
+        (None, Some(count)) => {
+            let space = named_space(count, count.string()?, spaces)?;
+            (Source { space, lines: None }, None)
+        }
         _ => return Err(item.key_error("a total needs exactly one of sum and count")),
     };
-    if !source.is_enforced() || !target.is_enforced() {
+    if !source.space.is_enforced() || !target.is_enforced() {
         return Err(
             item.key_error("a confidential or forgettable space cannot take part in a total")
         );
@@ -39,38 +88,144 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
 
     let reference = reference(item, &table, source, target)?;
     let condition = table.read("where", |item| condition(item, source))?;
-    let mut inputs = vec![reference.clone()];
-    inputs.extend(summed.map(|field| field.name.clone()));
-    inputs.extend(condition.iter().map(|(field, _)| field.clone()));
-
-    let measure = match summed {
-        Some(field) => Measure::Sum {
-            reference: reference.clone(),
-            field: field.name.clone(),
-            places: places(item, field)?,
-            condition,
+    let (per, month) = per(&table, source)?;
+    let cells = Cells {
+        reference: reference.clone(),
+        summed: summed.as_ref().map(|summed| summed.path.clone()),
+        places: match &summed {
+            Some(summed) => places(item, summed.field)?,
+            None => 0,
         },
-        None => Measure::Count {
-            reference: reference.clone(),
-            condition,
-        },
+        condition,
+        lines: source.lines.map(|lines| lines.name.clone()),
+        per: per.iter().map(|found| found.path.clone()).collect(),
+        month,
     };
+
     Ok(SpaceTotal {
         name: name.into(),
         label: None,
         unit: None,
-        places: 0,
-        total: Total {
-            source: source.prefix.clone(),
-            measure,
-        },
+        places: cells.places,
+        per: per.iter().map(|found| found.field.name.clone()).collect(),
+        choices: per.iter().map(|found| choices(found.field)).collect(),
+        month: cells.month.clone(),
         is_private: false,
-        source: source.name.clone(),
+        source: source.space.name.clone(),
         reference,
-        inputs,
+        inputs: inputs(&cells),
         readers: Vec::new(),
-        is_amount_optional: summed.is_some_and(|field| field.is_optional),
+        is_amount_optional: summed.is_some_and(|summed| summed.field.is_optional),
+        total: Total {
+            source: source.space.prefix.clone(),
+            measure: measure(cells),
+        },
     })
+}
+
+/// A total that needs neither lines nor cells has the definition that format 6 gave it.
+fn measure(cells: Cells) -> Measure {
+    if cells.lines.is_some() || cells.is_divided() {
+        return Measure::Cells(cells);
+    }
+
+    match cells.summed {
+        Some(field) => Measure::Sum {
+            reference: cells.reference,
+            field,
+            places: cells.places,
+            condition: cells.condition,
+        },
+        None => Measure::Count {
+            reference: cells.reference,
+            condition: cells.condition,
+        },
+    }
+}
+
+/// Returns the fields of the record on which a total depends. Lines count as one field.
+fn inputs(cells: &Cells) -> Vec<String> {
+    let mut paths = vec![&cells.reference];
+    paths.extend(&cells.summed);
+    paths.extend(cells.condition.iter().map(|(path, _)| path));
+    paths.extend(&cells.per);
+    paths.extend(&cells.month);
+
+    let mut inputs = Vec::new();
+    for path in paths {
+        let (name, _) = path.split_once('.').unwrap_or((path.as_str(), ""));
+        if !inputs.iter().any(|known| known == name) {
+            inputs.push(name.to_owned());
+        }
+    }
+    inputs
+}
+
+/// Reads `SPACE.FIELD` or `SPACE.LINES.FIELD`.
+fn summed<'a>(item: Item<'_>, spaces: &'a [Space]) -> Result<(Source<'a>, Found<'a>), Error> {
+    let Some((space, path)) = item.string()?.split_once('.') else {
+        return Err(item.must_be("a space and its field, such as \"invoices.amount\""));
+    };
+    let space = named_space(item, space, spaces)?;
+
+    let mut source = Source { space, lines: None };
+    if let Some((lines, name)) = path.split_once('.') {
+        source.lines = Some(named_field(item, lines, space)?);
+        if space.field_at(path).is_none() {
+            return Err(item.error(&format!("{lines} has no lines with a field {name}")));
+        }
+    }
+    Ok((source, source.find(item, path)?))
+}
+
+/// Reads the fields that choose a cell, and the path of the date that gives its month.
+fn per<'a>(
+    table: &Table<'_>,
+    source: Source<'a>,
+) -> Result<(Vec<Found<'a>>, Option<String>), Error> {
+    let mut fields: Vec<Found<'a>> = Vec::new();
+    let mut month = None;
+    for item in table.read("per", Item::list)?.unwrap_or_default() {
+        if month.is_some() {
+            return Err(item.error("the month must be the last entry of per"));
+        }
+
+        let text = item.string()?;
+        let date = text
+            .strip_prefix("month(")
+            .and_then(|rest| rest.strip_suffix(')'));
+        let found = source.find(item, date.unwrap_or(text))?;
+        if found.field.is_optional {
+            return Err(item.error("an optional field cannot choose a cell: give it a default"));
+        }
+
+        let kind = &found.field.kind;
+        let is_text = matches!(
+            kind,
+            Kind::Text | Kind::Choice(_) | Kind::Member | Kind::Reference { .. }
+        );
+        if date.is_some() && *kind == Kind::Date {
+            month = Some(found.path);
+        } else if date.is_some() || !is_text {
+            return Err(item.must_be(
+                "a text, a choice, a member or a reference, or a date as in \"month(day)\"",
+            ));
+        } else if fields.len() == CELL_FIELDS_MAX {
+            return Err(item.error("a total can be kept per at most two fields and a month"));
+        } else if fields.iter().any(|known| known.path == found.path) {
+            return Err(item.error(&format!("per already has {text}")));
+        } else {
+            fields.push(found);
+        }
+    }
+    Ok((fields, month))
+}
+
+fn choices(field: &Field) -> Vec<String> {
+    let Kind::Choice(choices) = &field.kind else {
+        return Vec::new();
+    };
+    choices.clone()
 }
 
 pub(super) fn named_field<'a>(
@@ -89,15 +244,15 @@ pub(super) fn named_field<'a>(
 fn reference(
     item: Item<'_>,
     table: &Table<'_>,
-    source: &Space,
+    source: Source<'_>,
     target: &Space,
 ) -> Result<String, Error> {
     let chosen = table.read("by", Item::string)?;
     let mut candidates = Vec::new();
-    for field in &source.fields {
+    for Found { path, field } in source.fields() {
         let refers = matches!(&field.kind, Kind::Reference { space } if *space == target.name);
-        if refers && chosen.is_none_or(|name| name == field.name) {
-            candidates.push(field.name.clone());
+        if refers && chosen.is_none_or(|name| name == field.name || name == path) {
+            candidates.push(path);
         }
     }
 
@@ -105,30 +260,31 @@ fn reference(
         [only] => Ok(only.clone()),
         [] => Err(item.error(&format!(
             "{} has no field {}with refers_to = \"{}\"",
-            source.name,
+            source.space.name,
             chosen.map(|name| format!("'{name}' ")).unwrap_or_default(),
             target.name
         ))),
         [first, ..] => Err(item.error(&format!(
             "{} has several references to {}: choose one, as in by = \"{first}\"",
-            source.name, target.name
+            source.space.name, target.name
         ))),
     }
 }
 
-fn condition(item: Item<'_>, source: &Space) -> Result<(String, String), Error> {
+fn condition(item: Item<'_>, source: Source<'_>) -> Result<(String, String), Error> {
     let [entry] = item.table()?.0[..] else {
         return Err(item.must_be("one field with its value, such as { status = \"due\" }"));
     };
 
-    let Kind::Choice(choices) = &named_field(entry, entry.name(), source)?.kind else {
+    let found = source.find(entry, entry.name())?;
+    let Kind::Choice(choices) = &found.field.kind else {
         return Err(entry.key_error("a total can depend only on a field with one_of"));
     };
     let value = entry.string()?;
     if !choices.iter().any(|choice| choice == value) {
         return Err(entry.must_be(&format!("one of {}", choices.join(", "))));
     }
-    Ok((entry.name().into(), value.into()))
+    Ok((found.path, value.into()))
 }
 
 /// A total is kept as a whole number of the field's smallest unit.

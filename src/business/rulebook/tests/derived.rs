@@ -457,7 +457,7 @@ fn a_failed_step_or_expectation_fails_its_case() {
             "net_due = 7544.45",
             "but it is 7544.44",
         ),
-        ("owed = 8730", "owed = 0", "but it is 8730.00"),
+        ("owed = 8730", "owed = 0", "but it is 8730"),
         ("amount = -3000", "amount = -2000", "step 3: "),
         // That is still the fifth day in London.
         ("2027-06-06T23:30:00Z", "2027-06-06T22:30:00Z", "step 5: "),

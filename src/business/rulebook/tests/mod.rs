@@ -1,6 +1,7 @@
 //! Tests of reading, compiling and checking rulebooks.
 
 mod actions;
+mod cells;
 mod checks;
 mod companies;
 mod derived;
