@@ -1,22 +1,22 @@
-//! The JSON types of `GET /v1/former-keys/{client}`.
+//! The JSON types of `GET /v1/former-keys/{client}` and `POST /v1/used-ids`.
 
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
-/// The keys that have recently had the name that one key has now.
+/// The keys that have had the name that one key has now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FormerKeys {
     /// The key's full name, or `None` if it has no name.
     pub name: Option<String>,
-    /// The keys that have lost that name within the lifetime of an id, newest first.
+    /// The keys that have lost that name and may have used ids, newest first.
     pub keys: Vec<FormerKey>,
 }
 
 impl FormerKeys {
-    /// The most keys that are listed. Each costs a lookup before every write with an id.
-    pub const KEYS_MAX: usize = 8;
+    /// The most keys that are listed. An id is looked up under each before it is signed.
+    pub const KEYS_MAX: usize = 64;
 }
 
 /// A key that has lost its name.
@@ -33,5 +33,26 @@ impl FormerKey {
     /// Creates the entry of `key`.
     pub fn new(key: PublicKey, until: Height) -> Self {
         Self { key, until }
+    }
+}
+
+/// The name that a transaction with an id has if one particular key signs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct IdOfKey {
+    /// The public key.
+    pub client: PublicKey,
+    /// The sequence number that follows from the key and the id.
+    pub sequence: u64,
+}
+
+impl IdOfKey {
+    /// The most that one request looks up, which is a batch of ids under all former keys.
+    pub const COUNT_MAX: usize = crate::BATCH_MAX * FormerKeys::KEYS_MAX;
+
+    /// Creates the name.
+    pub fn new(client: PublicKey, sequence: u64) -> Self {
+        Self { client, sequence }
     }
 }

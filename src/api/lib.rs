@@ -52,7 +52,7 @@ pub use self::data::{
 };
 pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
 pub use self::events::{Chosen, Event, EventFilter, Whose};
-pub use self::former_keys::{FormerKey, FormerKeys};
+pub use self::former_keys::{FormerKey, FormerKeys, IdOfKey};
 pub use self::health::{
     CommitteeHealth, Finding, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
     MemberHealth, MemberState, PendingDecisions,

@@ -100,7 +100,7 @@ pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
 pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};
 use self::write::client::Shared;
 pub use self::write::client::{Client, EXPIRY_BLOCKS, Options, QUEUE_MAX};
-pub use self::write::late::{dated_id, is_too_late, too_late};
+pub use self::write::late::too_late;
 pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 
 /// Digests, keys and signatures.

@@ -196,8 +196,8 @@ pub struct Submission<A> {
 }
 
 impl<A: Interface> Submission<A> {
-    /// Makes the operation safe to retry. For 24 hours, submitting it again with the same `id`
-    /// executes nothing and returns the first result, even from another process.
+    /// Makes the operation safe to retry. Submitting it again with the same `id` executes nothing
+    /// and returns the first result, even from another process.
     ///
     /// The signed operation is first saved in a file, so this is slower.
     pub fn with_id(self, id: impl Into<String>) -> Self {

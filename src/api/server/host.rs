@@ -199,6 +199,9 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the keys that have recently had the name that `client` has now.
     fn former_keys(&self, client: PublicKey) -> Answer<'_, FormerKeys>;
 
+    /// Returns for each of `ids` whether the ledger remembers a transaction with that name.
+    fn used_ids(&self, ids: Vec<crate::IdOfKey>) -> Answer<'_, Vec<bool>>;
+
     /// Returns the members' API addresses and the clients' scopes.
     fn directory(&self) -> Answer<'_, Directory>;
 

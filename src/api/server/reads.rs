@@ -2,6 +2,7 @@
 //!
 //! Each handler passes its request to the member, and responds with 504 if that takes too long.
 
+use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::access::{Need, Pass};
 use super::current::{self, CurrentRead, WithAttestations};
 use super::errors::respond;
-use super::extract::{Ask, Named, NoQuery, on, switch};
+use super::extract::{Ask, Named, NoQuery, on, read_body, switch};
 use super::host::Proving;
 use super::proofs::{ABSENCE, CLOSED_FOR_PREFIX, OTHER_APPLICATION, check_for_prefix, record_map};
 use super::rejected::respond_with_result;
@@ -340,6 +341,28 @@ pub(super) async fn former_keys(
         .map_err(|why| Problem::malformed(format!("client: {why}")))?;
 
     let found = member.host.former_keys(client);
+    member.state.read(found).await.map(Json)
+}
+
+pub(super) async fn used_ids(
+    member: Member,
+    Extension(pass): Extension<Pass>,
+    _: Ask<NoQuery>,
+    request: Request,
+) -> Result<Json<Vec<bool>>, Problem> {
+    /// The room for one entry, which has a key in hex and a number.
+    const ENTRY_BYTES: usize = 128;
+    const COUNT_MAX: usize = crate::IdOfKey::COUNT_MAX;
+
+    let body = read_body(&member.state, &pass, request, COUNT_MAX * ENTRY_BYTES).await?;
+    let ids: Vec<crate::IdOfKey> = consortium_blocks::json::parse(&body)
+        .map_err(|why| Problem::malformed(format!("not a list of ids: {why}")))?;
+    if ids.len() > COUNT_MAX {
+        let message = format!("a request has at most {COUNT_MAX} ids");
+        return Err(Problem::malformed(message));
+    }
+
+    let found = member.host.used_ids(ids);
     member.state.read(found).await.map(Json)
 }
 

@@ -84,6 +84,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/faults", Read, NoState, || get(reads::faults)),
     route("/v1/signers", Credential, Newest, || get(reads::signers)),
     route("/v1/former-keys/{client}", Credential, Newest, || get(reads::former_keys)),
+    route("/v1/used-ids", Write, Newest, || post(reads::used_ids)),
     route("/v1/identity", Nothing, NoState, || get(directory::identity)),
     route("/v1/access", Credential, NoState, || get(directory::list)),
     // A member that lags could accept a serial number that its peers have already replaced.

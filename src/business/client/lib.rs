@@ -78,8 +78,8 @@ pub use consortium_engine_client::{
     EXPIRY_BLOCKS, EventStream, HttpTransport, ID_BYTES_MAX, IDS_MAX, Kept, Keystore, LastKnown,
     NeighbourError, Neighbours, Options, ProofFile, Proved, QUEUE_MAX, Roots, Shown, StatusDetails,
     TIMEOUT_MS_MAX, TIMEOUT_MS_MIN, Tail, Transport, TrustRoot, check_proof, check_proof_file,
-    crypto, dated_id, event_check, freshness, is_invisible, is_map_absence, is_too_late,
-    not_current, other_ledger, printable, sequence_of, walk_views,
+    crypto, event_check, freshness, is_invisible, is_map_absence, not_current, other_ledger,
+    printable, sequence_of, walk_views,
 };
 #[doc(no_inline)]
 pub use consortium_engine_client::{Bytes, api, blocks, committee, serde_json};

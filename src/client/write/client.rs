@@ -22,7 +22,7 @@ use super::ledger_height::LastSurvey;
 use super::link::Link;
 use super::queue::{Job, Queue};
 use super::result_quorum::{ResultQuorum, TransactionResult};
-use super::retry::former_keys;
+use super::retry::{former_keys, unused};
 use super::route::{Submission, route};
 use super::safeguard::{Safeguard, needs_safeguard};
 use super::session::Session;
@@ -58,7 +58,7 @@ pub struct Options {
     pub limit: Duration,
     /// The number of blocks after which a transaction expires, capped at 90% of the ledger's
     /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate. With an id, use
-    /// 1,000 to 9,000 blocks, or the id is not fully protected for 24 hours.
+    /// 1,000 to 9,000 blocks, or the id is not fully protected.
     pub expiry_blocks: u64,
 }
 
@@ -114,6 +114,7 @@ pub struct Shared {
     pub(super) warnings: Warnings,
     pub(super) upgrade: super::shared_signatures::Upgrade,
     pub(super) former_keys: former_keys::Cache,
+    pub(super) unused_ids: unused::Questions,
 }
 
 /// A client that signs transactions with one key, and verifies results and reads.
@@ -168,6 +169,7 @@ impl Client {
             expiry_step_blocks: ids::expiry_step_blocks(ahead_max),
             pace,
             former_keys: Default::default(),
+            unused_ids: Batcher::new(),
         });
 
         let (queue, inbox) = Queue::new();
@@ -273,9 +275,8 @@ impl Client {
 
     /// Submits `operation` with the idempotency key `id`.
     ///
-    /// A repeated call executes nothing new, and returns the first result. This holds for 24 hours,
-    /// even if the key has been replaced in the meantime. A later call fails if it uses the same
-    /// key and `keystore`, where the signed transaction is saved, but may otherwise execute again.
+    /// A repeated call executes nothing new, and returns the first result. From format 7, this
+    /// holds at any later time, also with the name's next key and after a restore.
     /// `docs/use/clients.md` has the details.
     ///
     /// Concurrent calls share their requests. A call that waits for earlier ones does not time out

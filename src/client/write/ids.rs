@@ -1,7 +1,8 @@
 //! Makes a write with an idempotency id execute once, even if it is signed more than once.
 //!
 //! A transaction that is signed alone with a rounded expiry is *marked* as having an id, and from
-//! format 4 the ledger remembers it for 24 hours. Writes without an id must avoid that mark.
+//! format 7 the ledger remembers it for good. Formats 4 to 6 do so for 24 hours. Writes without an
+//! id must avoid that mark.
 //!
 //! Earlier formats remember a transaction until the latest expiry with which it was ordered.
 //! A retry from another machine is signed again, and may expire later than the first attempt. If a

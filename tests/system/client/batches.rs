@@ -1,9 +1,7 @@
-//! Batches under one signature, the ids that they leave behind, and retries that come too late.
+//! Batches under one signature, and the ids that they leave behind.
 
-use consortium::api::ProblemCode;
 use consortium::blocks::proof::Proof;
 use consortium::blocks::{SignedGroup, Transaction, codec};
-use consortium::client::{Keystore, dated_id, sequence_of};
 use consortium::committee::Height;
 
 use super::*;
@@ -135,35 +133,4 @@ fn a_member_finds_an_id_in_its_file_before_and_after_a_restart() {
     let genesis = "ledger/genesis.json";
     let verdict = place.json(&["verify", "--dir", MEMBER, "--genesis", genesis]);
     assert_eq!(verdict["ok"], true, "{verdict:#}");
-}
-
-#[tokio::test]
-async fn a_dated_id_that_is_too_old_gets_its_first_result_or_is_refused() {
-    let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice"]);
-    let ledger = Ledger::of(&place);
-    let client = ledger.client(TrustRoot::of(&ledger.genesis).unwrap());
-    let keystore = Keystore::at(place.path("ids"));
-    let write = async |id: &str, key: &str| {
-        let submitted = client.submit_named(&keystore, id, put(key), Wait::Durable);
-        submitted.await
-    };
-
-    write(&dated_id("in time"), "in-time").await.unwrap();
-    let refusal = write("since:1000000000:unknown", "late").await.unwrap_err();
-    assert!(refusal.has_code(ProblemCode::Expired), "{refusal:?}");
-    assert_eq!(client.get(b"late").await.unwrap().value, None);
-
-    // Another machine made this first attempt, and the ledger still has it.
-    let id = "since:1000000000:known";
-    let first = Transaction {
-        sequence: sequence_of(&signer().public(), id),
-        expiry: MARKED,
-        operation: put("known"),
-    };
-    let chain = ledger.genesis.chain();
-    post(&place, &[SignedGroup::sign(&chain, &signer(), &[first])]);
-    let before = client.get(b"known").await.unwrap();
-    assert_eq!(before.value.as_deref(), Some(&b"7"[..]));
-    assert!(write(id, "known").await.unwrap().height <= before.height);
 }

@@ -23,7 +23,7 @@ pub(crate) enum Handling {
 }
 
 /// A liar lacks these routes unless a test asks for them, because its lies would miss a batch.
-const BATCH_ROUTES: [&str; 2] = ["/v1/queries", "/v1/dry-runs"];
+const BATCH_ROUTES: [&str; 3] = ["/v1/queries", "/v1/dry-runs", "/v1/used-ids"];
 
 pub(crate) struct Liar {
     address: SocketAddr,

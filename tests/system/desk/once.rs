@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use consortium::client::dated_id;
 use consortium_testing::tiered;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -136,13 +135,6 @@ async fn a_write_takes_effect_once_through_repetitions_and_crashes() {
         problem(erp.with("idempotency-key", "").post(path, body).await),
         "invalid"
     );
-    let late = erp.with("idempotency-key", "since:1000000000:pack");
-    assert_eq!(
-        problem(late.write(&[pack("late")]).await),
-        "outcome_unknown"
-    );
-    let timely = erp.with("idempotency-key", &dated_id("pack"));
-    timely.write(&[pack("late")]).await.unwrap();
     let conditional = erp.with("if-match", "1");
     assert_eq!(problem(conditional.post(path, body).await), "invalid");
 

@@ -307,6 +307,12 @@ fn a_member_answers_as_its_document_says() {
     for key in [client, "x"] {
         door.get("/v1/former-keys/{client}", &[key], "");
     }
+    let unused = json!({"client": client, "sequence": 1});
+    for body in [json!([unused]), json!({})] {
+        let request = door.client.post(format!("{}/v1/used-ids", door.base));
+        let answer = door.ask("/v1/used-ids", "post", request.json(&body));
+        assert_eq!(answer == json!([false]), body.is_array(), "{answer}");
+    }
     door.get(transaction, &[client, "x"], "");
     door.get(transaction, &[client, "1"], "");
     door.get("/v1/kv/{key}", &["absent"], "?certified=true");

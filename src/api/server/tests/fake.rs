@@ -649,6 +649,10 @@ impl Host for Fake {
         self.answer(FormerKeys::default())
     }
 
+    fn used_ids(&self, ids: Vec<crate::IdOfKey>) -> Answer<'_, Vec<bool>> {
+        self.answer(vec![false; ids.len()])
+    }
+
     fn directory(&self) -> Answer<'_, statements::Directory> {
         lacking()
     }

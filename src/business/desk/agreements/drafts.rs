@@ -226,7 +226,6 @@ impl Desk {
             id,
             request: id,
             ledger_id: draft.ledger_id(),
-            is_late: false,
         };
         let mut keys = Vec::new();
         let sent = self.once(ticket, async |attempt| {

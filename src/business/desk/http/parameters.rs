@@ -71,9 +71,9 @@ pub(super) const DIGEST: Parameter = required(
 pub(super) const IDEMPOTENCY_KEY: Parameter = header(
     "Idempotency-Key",
     "1 to 128 visible ASCII characters that the caller chooses, and never uses for another \
-     request. For seven days, the same request with the same key returns the first result and \
-     writes nothing. A second desk of the company recognises it for 24 hours. Another request \
-     with that key gets 409 `key_reused`.",
+     request. The same request with the same key never writes twice, at any desk of the \
+     company. For seven days it returns the first result. Another request with that key \
+     gets 409 `key_reused`.",
 );
 pub(super) const AGREEMENT: Parameter = in_path("id", "The agreement's id.");
 pub(super) const CLOSING: Parameter = in_path("id", "The closing's id in the inbox.");

@@ -2,7 +2,7 @@
 //!
 //! The ledger decides that: a request's id there depends only on its caller and its key, so every
 //! attempt at every desk of the company has the same one. The journal adds what the ledger lacks.
-//! It keeps results for longer, and knows when an attempt is too old to be repeated safely.
+//! It keeps the desk's own results, and knows which attempts an older format may have forgotten.
 //!
 //! A request's note becomes durable together with its signed transaction, and its outcome before
 //! the response. `log` lets all writes of a batch share these two syncs.
@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_client::entries::Error;
-use consortium_client::is_too_late;
 use consortium_crypto::{Digest, sha256};
 use consortium_machine::business_mutants::Bug;
 use consortium_records::Condition;
@@ -30,7 +29,7 @@ use crate::problem::{Code, Problem};
 use crate::store::{Found, Key, Shelf, key_of, now_s};
 
 const RETENTION: Duration = Duration::from_secs(7 * 86_400);
-/// The ledger remembers a transaction's id for 24 hours. The rest is a margin for the clocks.
+/// Every format remembers a transaction's id for 24 hours. The rest is a margin for the clocks.
 const LEDGER_MEMORY_S: u64 = 23 * 3600;
 const KEY_BYTES_MAX: usize = 128;
 
@@ -40,8 +39,6 @@ pub(crate) struct Ticket {
     pub(crate) id: Digest,
     pub(crate) request: Digest,
     pub(crate) ledger_id: Digest,
-    /// Whether its key has a date at which the ledger may have forgotten an attempt.
-    pub(crate) is_late: bool,
 }
 
 /// The record of a request's earlier attempts.
@@ -99,7 +96,6 @@ impl Ticket {
         Ok(Self {
             id,
             ledger_id: id,
-            is_late: is_too_late(key),
             request: sha256(&[route.as_bytes(), b"\0", body]),
         })
     }
@@ -263,7 +259,6 @@ impl Desk {
     /// Returns the note of an earlier attempt. Fails if the ledger may not recognise it.
     fn note_of(&self, ticket: Ticket) -> Result<Option<Note>, Problem> {
         let note: Note = match self.log.find(&ticket.note_key())? {
-            Found::Nothing if ticket.is_late => return Err(of_late_key()),
             Found::Nothing => return Ok(None),
             Found::Unreadable => return Err(of_former_key()),
             Found::Value(note) => note,
@@ -284,7 +279,7 @@ impl Desk {
 
         // If the attempt seems to lie ahead, the clock was wrong, and its age is unknown.
         let is_remembered = note.has_ledger_id && now_s().abs_diff(note.begun_s) <= LEDGER_MEMORY_S;
-        if note.outcome.is_none() && (ticket.is_late || !is_remembered) {
+        if note.outcome.is_none() && !is_remembered {
             return Err(outcome_unknown());
         }
         Ok(Some(note))
@@ -342,13 +337,6 @@ pub(crate) fn outcome_unknown() -> Problem {
     Code::OutcomeUnknown.because(
         "an earlier attempt, at this desk or another one, may have taken effect. Check the records \
          and the inbox before you try again",
-    )
-}
-
-fn of_late_key() -> Problem {
-    Code::OutcomeUnknown.because(
-        "the date in this idempotency key is too far from now to recognise an earlier attempt. \
-         Check the records and the inbox, and if the change is missing, send it with a new key",
     )
 }
 

@@ -32,8 +32,6 @@ pub(crate) enum Reason {
     },
 }
 
-const DATED_IDS: &str = "The caller uses a dated id, whose late retry is refused and not executed.";
-
 const EXCEPTIONS: &[Exception] = &[
     Exception {
         name: "named-in-a-proposal",
@@ -53,36 +51,6 @@ const EXCEPTIONS: &[Exception] = &[
             ],
         ],
         reason: Reason::Limit(Limit::ReadersKeepValues),
-    },
-    Exception {
-        name: "late-retry-by-a-new-key",
-        symptoms: &[ExecutedTwice, EffectDenied],
-        when: &[
-            &[Repeated],
-            &[UndatedId],
-            &[KeyReplaced, IdentityReplaced],
-            &[DaysPassed],
-        ],
-        reason: Reason::Fault {
-            cause: "Members recognise the id of a former key for only 24 hours.",
-            remedy: DATED_IDS,
-        },
-    },
-    Exception {
-        name: "late-retry-after-a-restore",
-        symptoms: &[ExecutedTwice, EffectDenied],
-        when: &[
-            &[Repeated],
-            &[UndatedId],
-            &[Restored],
-            &[DaysPassed],
-            // A desk that still has its journal must recognise the request.
-            &[Via(Interface::Library), Via(Interface::Command), DeskLost],
-        ],
-        reason: Reason::Fault {
-            cause: "A successor recognises the ids of its predecessor for only 24 hours.",
-            remedy: DATED_IDS,
-        },
     },
     Exception {
         name: "fixed-value-in-an-erasable-part",

@@ -130,8 +130,6 @@ pub(crate) enum Fact {
     Proposal,
     WrittenBack,
     Repeated,
-    /// The write's id does not carry its time.
-    UndatedId,
     /// The write's program was killed before it had finished.
     Interrupted,
     /// The finding comes from the step in which a writer was killed after its transaction.

@@ -11,7 +11,6 @@ use serde::Serialize;
 use crate::commands::client::consent::{self, ask_for_consent};
 use crate::commands::client::{Changed, scopes};
 use crate::shared::keys::{Aftermath, ConsentLine, Keys};
-use crate::shared::membership;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger, on_member, prefix_word};
 use crate::shell::options::Common;
@@ -90,7 +89,6 @@ fn print<K: Keys>(
         aftermath,
     };
 
-    say(membership::REPLACED_KEY_WARNING);
     Output::new(common).document(&replaced, |replaced| replaced.changed.table())?;
     for step in &replaced.changed.remains {
         say(format!("next: {step}"));

@@ -11,8 +11,8 @@ use consortium_procedures::identity::{
 use consortium_procedures::{Ledger, Observer};
 
 use crate::shared::keys::Keys;
+use crate::shared::membership::own_folder;
 use crate::shared::membership::submit_operation::OperationResult;
-use crate::shared::membership::{self, own_folder};
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger, on_member};
 use crate::shell::options::Common;
@@ -63,7 +63,6 @@ pub(super) async fn run<K: Keys>(
                 dir.join(IDENTITY_FILE).display(),
                 retired.display()
             ));
-            say(membership::REPLACED_KEY_WARNING);
 
             let mut result = OperationResult::accepted("identity", height);
             let aftermath = K::aftermath(&handed_over);

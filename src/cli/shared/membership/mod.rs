@@ -68,7 +68,3 @@ pub(crate) fn note_listener(dir: &Path, OtherListener { listed, listens }: &Othe
         word(dir)
     ));
 }
-
-/// The warning to print after a key is replaced.
-pub(crate) const REPLACED_KEY_WARNING: &str = "warning: for the next 24 hours, a retry with an id \
-    that the old key used is recognised";

@@ -1,9 +1,10 @@
 //! Recognises a retry whose first attempt was signed by a key that has since been replaced.
 //!
 //! The ledger remembers an id under the key that signed it, so it cannot recognise the retry.
-//! Members therefore list the keys that have had the client's name within the lifetime of an id,
-//! and the client looks each id up under those keys before it signs. The list is normally empty,
-//! and is cached, so an ordinary write costs no further request.
+//! Members therefore list the keys that have had the client's name, and the client looks each id up
+//! under those keys before it signs. The list is cached, so a name that has had only one key needs
+//! no further request. For other names, concurrent writes share one question whether their ids
+//! are `unused`, and only an id that may be used is looked up by itself.
 //!
 //! The list has no proof. A member that added a key of its own could have a write skipped, and one
 //! that left a key out could have it executed twice. The client therefore asks until 2f + 1 members
@@ -63,7 +64,7 @@ struct Listed {
 
 /// How well the members' answers support a claim that has no proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Support {
+pub(super) enum Support {
     /// A correct member makes it.
     Confirmed,
     /// Too few members have answered to either confirm or refute it.
@@ -73,14 +74,18 @@ enum Support {
 }
 
 /// The answers of the members that have responded to one question.
-struct Poll<T> {
+pub(super) struct Poll<T> {
     answers: Vec<T>,
     /// The number of members whose word is enough: f + 1, or all if fewer are listed.
     needed: usize,
 }
 
 impl<T> Poll<T> {
-    fn support(&self, makes_claim: impl Fn(&T) -> bool) -> Support {
+    pub(super) fn is_empty(&self) -> bool {
+        self.answers.is_empty()
+    }
+
+    pub(super) fn support(&self, makes_claim: impl Fn(&T) -> bool) -> Support {
         let claims = self.answers.iter().filter(|answer| makes_claim(answer));
         let claims = claims.count();
         if claims >= self.needed {
@@ -110,7 +115,13 @@ impl Shared {
         id: &str,
         start: Instant,
     ) -> Result<Option<ProvedAttempt>, ClientError> {
-        for Listed { former, support } in self.former_keys(start).await? {
+        let listed = self.former_keys(start).await?;
+        let keys = Vec::from_iter(listed.iter().map(|listed| listed.former.key));
+        if keys.is_empty() || self.is_unused_by(keys, id, start).await {
+            return Ok(None);
+        }
+
+        for Listed { former, support } in listed {
             // This rare step has a large future.
             match Box::pin(self.last_attempt(&former, id, start)).await? {
                 Some(attempt) if support == Support::Confirmed => return Ok(Some(attempt)),
@@ -292,7 +303,7 @@ impl Shared {
 
     /// Asks all members, until 2f + 1 of them agree or an answer `is_proved`, which is then the
     /// last one. A member that denies access has no answer. Fails only if no member responds.
-    async fn poll<T: PartialEq, F>(
+    pub(super) async fn poll<T: PartialEq, F>(
         &self,
         link: &Link,
         start: Instant,

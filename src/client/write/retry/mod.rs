@@ -12,6 +12,7 @@ pub(crate) mod decision;
 pub(crate) mod former_keys;
 pub(crate) mod probe;
 pub(crate) mod trace;
+pub(crate) mod unused;
 
 use std::sync::Arc;
 

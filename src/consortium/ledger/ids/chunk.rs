@@ -143,7 +143,7 @@ impl IdChunk {
         }
     }
 
-    /// Returns whether a retry that is signed now must still find this chunk's ids.
+    /// Returns whether its grace period has yet to begin.
     pub(super) fn is_promised(&self) -> bool {
         self.due.is_none_or(|due| due == HELD)
     }
@@ -151,8 +151,13 @@ impl IdChunk {
     /// Returns the chunk as a successor ledger inherits it. Heights and members' numbers have no
     /// meaning there.
     pub(super) fn inherited(&self) -> Self {
+        let mut chunk = self.clone();
+        if !self.is_promised() {
+            chunk.due = Some(Height(1));
+            chunk.writes = Vec::new();
+        }
         if self.records.is_empty() {
-            return self.clone();
+            return chunk;
         }
 
         let records = self.records.read();
@@ -160,9 +165,7 @@ impl IdChunk {
         Self {
             accounts: [(INHERITED_ACCOUNT, self.records.len() as u32)].into(),
             records: Records::InMemory(records.collect()),
-            writes: self.writes.clone(),
-            keys: Vec::new(),
-            ..*self
+            ..chunk
         }
     }
 

@@ -1,4 +1,4 @@
-//! Remembers the transactions that have an id for a day, so that a late retry does not execute.
+//! Remembers the transactions that have an id, so that a retry does not execute again.
 //!
 //! A client derives a transaction's sequence number from its id, and marks the transaction by
 //! signing it alone with an expiry that is a multiple of [`id_step_blocks`]. The mark is valid in
@@ -10,9 +10,10 @@
 //! the earlier blocks that this member has applied. What those formats compute cannot change, so
 //! it only lets a member answer a retry instead of ordering it.
 //!
-//! No id is released early. A signer cannot know that its caller has received the result, so the
-//! retry may yet reach another signer, which has only the ledger to ask. A busy ledger thus has
-//! hundreds of millions of ids, whose `records` are in a file and whose `index` is in memory.
+//! The ledger cannot tell a forgotten id from a new one, and no signer can know that the last retry
+//! has been made. From format 7, ids therefore stay for good and count against a quota, like
+//! records. Earlier formats forget them after a day. A busy ledger has hundreds of millions of ids,
+//! whose `records` are in a file and whose `index` is in memory.
 //!
 //! An id is recorded under its key. The modules `names` and `twins` make it protect the other keys
 //! with the same name too.
@@ -25,8 +26,8 @@
 //!   `a_retry_that_was_signed_in_time_expires_before_its_id_is_forgotten`.
 //! - From format 5, one jump of the block time, of any length, shortens no id's protection. Tested
 //!   by `from_format_5_an_id_outlives_a_jump_of_the_block_time`.
-//! - From format 7, the newest ids stay whatever their age. Tested by
-//!   `from_format_7_a_quiet_ledger_recognises_a_retry_after_ten_years`.
+//! - From format 7, no id is forgotten, not even by a successor or the name's next key. Tested by
+//!   `from_format_7_an_id_outlasts_ten_years_new_keys_and_restores`.
 //! - No header, digest or snapshot depends on the local table. Tested by
 //!   `before_format_4_a_member_recognises_a_late_retry_but_computes_the_same`.
 
@@ -55,9 +56,8 @@ pub(super) use self::names::ReplacedKeys;
 use self::records::IdRecord;
 pub use self::records::{IdFile, StoredIds};
 pub(super) use self::room::IdRoom;
-use self::room::retained_ids;
 pub use self::room::{id_shares, ids_limit};
-use self::table::{IdTable, NewId};
+use self::table::{IdTable, NewId, Retention};
 pub(super) use self::twins::IdUse;
 use super::{Ledger, Name, RestoreError, UnderWay};
 use crate::contract::{Completed, Executed, Verdict};
@@ -199,7 +199,7 @@ impl Ledger {
 
     /// Returns the chunks of ids with which a successor of this ledger starts.
     pub fn ids_for_successor(&self) -> Vec<Arc<IdChunk>> {
-        let promised = self.ids.agreed.promised();
+        let promised = self.ids.agreed.promised(self.id_retention());
         let mut chunks = Vec::from_iter(promised.map(|chunk| Arc::new(chunk.inherited())));
 
         if self.rules_in_effect().has(Feature::StableIds)
@@ -217,6 +217,11 @@ impl Ledger {
         self.ids.any(name).map(|record| record.height())
     }
 
+    /// Returns whether a transaction with `name` is remembered, with or without an id.
+    pub fn remembers(&self, name: &Name) -> bool {
+        self.memory.get(name).is_some() || self.ids.any(name).is_some()
+    }
+
     /// Returns the verdict for a transaction that was signed alone, if a table has its name.
     /// Earlier formats let another operation reuse a name, so the local table reports no conflict.
     pub fn recall_id(&self, name: &Name, transaction: &Transaction) -> Option<Verdict> {
@@ -231,23 +236,36 @@ impl Ledger {
         }
     }
 
+    fn id_retention(&self) -> Retention {
+        if self.rules_in_effect().has(Feature::ManyIds) {
+            Retention::Always
+        } else {
+            Retention::Day
+        }
+    }
+
     /// Ages both tables, and records the ids of `block`, whose results are `executed`.
     pub(super) fn record_ids(&mut self, block: &UnderWay, executed: &[Executed]) -> Vec<IdChange> {
         let grace_blocks = grace_blocks(&self.parameters);
         let rules = self.rules_in_effect();
-        let retained = retained_ids(&self.parameters, rules);
+        let retention = self.id_retention();
         let Ids { agreed, local } = &mut self.ids;
         let mut changes = Vec::new();
 
-        let local_table = local.iter_mut().map(|table| (table, 0));
-        for (table, retained) in local_table.chain([(&mut *agreed, retained)]) {
+        let local_table = local.iter_mut().map(|table| (table, Retention::Day));
+        for (table, retention) in local_table.chain([(&mut *agreed, retention)]) {
             if rules.has(Feature::StableIds) {
                 table.mark_due(block.timestamp_us, HELD, &mut changes);
                 table.release(block.timestamp_us, block.height, &mut changes);
             } else {
                 table.mark_due(block.timestamp_us, block.height, &mut changes);
             }
-            table.drop_due_before(block.height.minus(grace_blocks), retained, &mut changes);
+
+            let end_of_grace = block.height.minus(grace_blocks);
+            match retention {
+                Retention::Day => table.drop_due_before(end_of_grace, &mut changes),
+                Retention::Always => table.drop_writes_due_before(end_of_grace, &mut changes),
+            }
         }
 
         let records = block.judgement.fresh.iter().zip(executed);

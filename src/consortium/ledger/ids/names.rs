@@ -28,8 +28,8 @@ use super::chunk::{CHUNK_KEYS, IdChunk, InheritedKey};
 use crate::contract::Verdict;
 use crate::ledger::Ledger;
 
-/// The most earlier keys under which an id is looked up, because each costs a client a request.
-const EARLIER_KEYS_MAX: usize = 8;
+/// The most earlier keys under which an id is looked up. They last five years with monthly changes.
+const EARLIER_KEYS_MAX: usize = 64;
 
 /// A key that has had the name of another key before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl ReplacedKeys {
         }
 
         // Finding the keys visits every former name, which most keys without a name do not need.
-        let has_inherited = ledger.ids.agreed.inherited_keys().next().is_some();
+        let has_inherited = ledger.inherited_keys().next().is_some();
         (has_inherited || register.lost_name(key).is_some())
             && self.0.insert(ledger.replaced_keys()).contains(key)
     }
@@ -92,7 +92,7 @@ impl Ledger {
             self.holders_before_restore(key)
         };
 
-        let mut promised = self.ids.agreed.promised();
+        let mut promised = self.ids.agreed.promised(self.id_retention());
         let oldest = promised.find_map(|chunk| chunk.records.first_height());
 
         // A key can have had the name several times.
@@ -132,8 +132,12 @@ impl Ledger {
         holders
     }
 
+    pub(super) fn inherited_keys(&self) -> impl DoubleEndedIterator<Item = &InheritedKey> {
+        self.ids.agreed.inherited_keys(self.id_retention())
+    }
+
     fn inherited_holders(&self) -> impl Iterator<Item = Holder<'_>> {
-        self.ids.agreed.inherited_keys().map(|inherited| Holder {
+        self.inherited_keys().map(|inherited| Holder {
             name: (&inherited.member, inherited.client.as_deref()),
             key: &inherited.key,
             until: Height(0),

@@ -2,7 +2,7 @@
 //!
 //! An id stays charged to the account under which it was signed, so changing keys frees nothing. If
 //! the members vote for a share of the remembered transactions, the account gets the same fraction
-//! of the ids. Room returns slowly, so keys without a name cannot take the last half of the common
+//! of the ids. Room returns slowly, and from format 7 never, so keys without a name cannot take the last half of the common
 //! room, as with storage.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use consortium_blocks::{Feature, LedgerRules, Parameters};
 use consortium_crypto::PublicKey;
 
 use super::chunk::{Account, UNNAMED_ACCOUNT};
-use super::table::IdTable;
+use super::table::{IdTable, Retention};
 use crate::ledger::Ledger;
 use crate::ledger::memory_shares::FORMER;
 
@@ -20,11 +20,8 @@ use crate::ledger::memory_shares::FORMER;
 const IDS_MAX: u64 = 24_000_000;
 /// A ledger that was founded for small machines has this many ids for each remembered transaction.
 const IDS_PER_REMEMBERED: u64 = 12;
-/// The limit is this much larger from format 7. The common room then takes 3,200 ids a second.
+/// The limit is this much larger from format 7. There is then room for about as many ids as keys.
 const MANY_IDS_FACTOR: u64 = 16;
-/// From format 7, this fraction of the earlier limit stays whatever its age. By default that is 4
-/// million ids, which last a ledger with 1,000 writes a day for more than ten years.
-const RETAINED_DIVISOR: u64 = 6;
 
 /// Returns the limit before format 7. From then on it applies to the named writes that are
 /// remembered with their operations, because those stay in memory.
@@ -38,15 +35,6 @@ pub fn ids_limit(parameters: &Parameters, rules: LedgerRules) -> u64 {
         MANY_IDS_FACTOR * small_limit(parameters)
     } else {
         small_limit(parameters)
-    }
-}
-
-/// Returns how many of the newest ids stay after their lifetime.
-pub(super) fn retained_ids(parameters: &Parameters, rules: LedgerRules) -> u64 {
-    if rules.has(Feature::ManyIds) {
-        small_limit(parameters) / RETAINED_DIVISOR
-    } else {
-        0
     }
 }
 
@@ -69,8 +57,8 @@ pub fn id_shares(parameters: &Parameters, rules: LedgerRules, voted: &Shares) ->
 
 /// The room for ids while the transactions of one block are judged.
 pub(in crate::ledger) struct IdRoom {
-    /// How many more ids the table takes whatever the shares are. It holds twice the limit,
-    /// including the ids that are due.
+    /// How many more ids the table takes whatever the shares are. This bounds the ids that are due
+    /// and free of charge, which exist only before format 7.
     left: u64,
     /// The unused part of the common room.
     free: u64,
@@ -94,11 +82,15 @@ impl IdRoom {
         let shares = id_shares(&ledger.parameters, rules, &ledger.shares);
         let division = Division::new(limit, &ledger.voters).voted(&shares, Resource::Transactions);
 
+        let retention = ledger.id_retention();
         let mut room = Self {
-            left: (2 * limit).saturating_sub(table.len()),
+            left: match retention {
+                Retention::Day => (2 * limit).saturating_sub(table.len()),
+                Retention::Always => u64::MAX,
+            },
             free: division
                 .common()
-                .saturating_sub(table.accounts().values().sum()),
+                .saturating_sub(table.accounts(retention).values().sum()),
             held_back: Resource::StoredBytes.held_back(UNNAMED, division.common()),
             unused: BTreeMap::new(),
         };
@@ -165,7 +157,7 @@ impl Ledger {
         let named = named.map(|(number, name)| (number, (name, 0)));
         let mut used: BTreeMap<_, _> = named.chain([(UNNAMED_ACCOUNT, (UNNAMED, 0))]).collect();
 
-        for (account, count) in table.accounts() {
+        for (account, count) in table.accounts(self.id_retention()) {
             let (_, ids) = used.entry(*account).or_insert((FORMER, 0));
             *ids = *count;
         }

@@ -9,6 +9,8 @@
 //! promised time has passed even without the longest pause. Only then does its grace period begin.
 //! A ledger that fills a chunk every hour has no such pause, and needs no more memory for this.
 //!
+//! From format 7, a chunk ages in the same way, but at the end it loses only its named writes.
+//!
 //! Invariants:
 //! - The chunks have consecutive numbers. Asserted in `drop_due_before`.
 //! - The chunks that are due come first. Asserted in `mark_due`.
@@ -32,9 +34,16 @@ use crate::ledger::Name;
 /// blocks after a pause.
 const CHUNKS_PER_BLOCK: usize = 16;
 
-/// The place of a named write, counted from the start of chunk 0, modulo 2^32. A table has far
-/// fewer places than that.
+/// The place of a named write, counted from the start of chunk 0, modulo 2^32. The chunks that have
+/// named writes are the newest ones, and have far fewer places than that.
 type Position = u32;
+
+/// How long a table keeps its ids, and charges their accounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Retention {
+    Day,
+    Always,
+}
 
 /// The entry that a block adds to a table for one transaction.
 pub(super) struct NewId {
@@ -49,11 +58,14 @@ pub(super) struct IdTable {
     chunks: VecDeque<Arc<IdChunk>>,
     index: IdIndex,
     twins: TwinIndex,
-    /// The chunks of inherited keys that are still promised.
+    /// The chunks of inherited keys.
     key_chunks: VecDeque<Arc<IdChunk>>,
-    /// The number of records for which each account pays. No count is zero. A chunk that is due is
-    /// free, because a quiet ledger can take long to produce the blocks after which it is dropped.
-    accounts: BTreeMap<Account, u64>,
+    /// The number of each account's records that are not due. No count is zero.
+    recent_accounts: BTreeMap<Account, u64>,
+    /// The number of all records of each account. No count is zero.
+    all_accounts: BTreeMap<Account, u64>,
+    /// The chunks with a lower number have no named writes. This only saves a search.
+    writes_from: u64,
     /// The number of all records.
     len: u64,
     /// The number of all named writes.
@@ -71,8 +83,22 @@ fn write_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> NamedWrite {
 }
 
 fn chunk_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> &IdChunk {
-    let distance = at.wrapping_sub(position(&chunks[0], 0)) as usize;
-    &chunks[distance / CHUNK_RECORDS]
+    let last = chunks.len() - 1;
+    let end = position(&chunks[last], CHUNK_RECORDS - 1);
+    &chunks[last - end.wrapping_sub(at) as usize / CHUNK_RECORDS]
+}
+
+fn charge(accounts: &mut BTreeMap<Account, u64>, chunk: &IdChunk) {
+    for (account, count) in &chunk.accounts {
+        *accounts.entry(*account).or_default() += u64::from(*count);
+    }
+}
+
+fn refund(accounts: &mut BTreeMap<Account, u64>, chunk: &IdChunk) {
+    for (account, count) in &chunk.accounts {
+        *accounts.entry(*account).or_default() -= u64::from(*count);
+    }
+    accounts.retain(|_, count| *count > 0);
 }
 
 impl IdTable {
@@ -83,7 +109,9 @@ impl IdTable {
             index: IdIndex::default(),
             twins: TwinIndex::default(),
             key_chunks: VecDeque::new(),
-            accounts: BTreeMap::new(),
+            recent_accounts: BTreeMap::new(),
+            all_accounts: BTreeMap::new(),
+            writes_from: 0,
             len: 0,
             writes: 0,
             file: None,
@@ -108,7 +136,7 @@ impl IdTable {
             }
 
             table.chunks.push_back(Arc::clone(&chunk));
-            if !chunk.keys.is_empty() && chunk.is_promised() {
+            if !chunk.keys.is_empty() {
                 table.key_chunks.push_back(Arc::clone(&chunk));
             }
             let records = chunk.records.read();
@@ -122,10 +150,9 @@ impl IdTable {
                 table.add_to_twins(position(&chunk, offset));
             }
 
+            charge(&mut table.all_accounts, &chunk);
             if chunk.due.is_none() {
-                for (account, count) in &chunk.accounts {
-                    *table.accounts.entry(*account).or_default() += u64::from(*count);
-                }
+                charge(&mut table.recent_accounts, &chunk);
             }
         }
         Ok(table)
@@ -146,9 +173,12 @@ impl IdTable {
         self.chunks.iter()
     }
 
-    /// Returns the chunks whose grace period has not begun.
-    pub(super) fn promised(&self) -> impl Iterator<Item = &Arc<IdChunk>> {
-        self.chunks.range(self.first_promised()..)
+    /// Returns the chunks whose ids a retry that is signed now must find.
+    pub(super) fn promised(&self, retention: Retention) -> impl Iterator<Item = &Arc<IdChunk>> {
+        match retention {
+            Retention::Day => self.chunks.range(self.first_promised()..),
+            Retention::Always => self.chunks.range(..),
+        }
     }
 
     fn first_promised(&self) -> usize {
@@ -156,12 +186,25 @@ impl IdTable {
     }
 
     /// Returns the keys of predecessor ledgers, in the order in which they lost their names.
-    pub(super) fn inherited_keys(&self) -> impl DoubleEndedIterator<Item = &InheritedKey> {
-        self.key_chunks.iter().flat_map(|chunk| &chunk.keys)
+    pub(super) fn inherited_keys(
+        &self,
+        retention: Retention,
+    ) -> impl DoubleEndedIterator<Item = &InheritedKey> {
+        let oldest = self.promised(retention).next();
+        let oldest = oldest.map_or(u64::MAX, |chunk| chunk.number);
+        let chunks = self.key_chunks.iter();
+        chunks
+            .filter(move |chunk| chunk.number >= oldest)
+            .flat_map(|chunk| &chunk.keys)
     }
 
-    pub(super) fn accounts(&self) -> &BTreeMap<Account, u64> {
-        &self.accounts
+    /// Returns the number of records for which each account pays. A chunk that is due and will be
+    /// dropped is free, because a quiet ledger can take long to produce the blocks until then.
+    pub(super) fn accounts(&self, retention: Retention) -> &BTreeMap<Account, u64> {
+        match retention {
+            Retention::Day => &self.recent_accounts,
+            Retention::Always => &self.all_accounts,
+        }
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -266,7 +309,8 @@ impl IdTable {
             chunk.last_us = now_us;
 
             *chunk.accounts.entry(account).or_default() += 1;
-            *self.accounts.entry(account).or_default() += 1;
+            *self.recent_accounts.entry(account).or_default() += 1;
+            *self.all_accounts.entry(account).or_default() += 1;
             self.add_to_index(record.name(), number);
             if write.is_some() {
                 self.add_to_twins(write_position);
@@ -298,10 +342,7 @@ impl IdTable {
             assert!(chunk.due.is_none(), "due chunks must come first");
             chunk.due = Some(height);
             chunk.last_us = last_us;
-            for (account, count) in &chunk.accounts {
-                *self.accounts.entry(*account).or_default() -= u64::from(*count);
-            }
-            self.accounts.retain(|_, count| *count > 0);
+            refund(&mut self.recent_accounts, chunk);
             changes.push(self.change(index));
         }
     }
@@ -327,33 +368,49 @@ impl IdTable {
             }
 
             Arc::make_mut(chunk).due = Some(height);
-            let number = chunk.number;
-            self.key_chunks.pop_front_if(|keys| keys.number == number);
             changes.push(self.change(index));
         }
     }
 
-    /// Forgets the chunks that became due below `height`, as long as `retained` records remain.
-    pub(super) fn drop_due_before(
-        &mut self,
-        height: Height,
-        retained: u64,
-        changes: &mut Vec<IdChange>,
-    ) {
+    /// Forgets the named writes of the chunks that became due below `height`.
+    pub(super) fn drop_writes_due_before(&mut self, height: Height, changes: &mut Vec<IdChange>) {
+        let first_number = self.chunks.front().map_or(0, |chunk| chunk.number);
+        let mut index = self.writes_from.saturating_sub(first_number) as usize;
+        let mut changed = 0;
+        while changed < CHUNKS_PER_BLOCK
+            && let Some(chunk) = self.chunks.get(index).cloned()
+            && chunk.due.is_some_and(|due| due < height)
+        {
+            if !chunk.writes.is_empty() {
+                self.remove_from_twins(&chunk);
+                Arc::make_mut(&mut self.chunks[index]).writes = Vec::new();
+                changes.push(self.change(index));
+                changed += 1;
+            }
+            self.writes_from = chunk.number + 1;
+            index += 1;
+        }
+    }
+
+    fn remove_from_twins(&mut self, chunk: &IdChunk) {
+        for offset in 0..chunk.writes.len() {
+            let oldest = position(chunk, offset);
+            self.twins.remove(oldest, |at| write_at(&self.chunks, at));
+        }
+        self.writes -= chunk.writes.len() as u64;
+    }
+
+    /// Forgets the chunks that became due below `height`.
+    pub(super) fn drop_due_before(&mut self, height: Height, changes: &mut Vec<IdChange>) {
         let is_over = |chunk: &Arc<IdChunk>| chunk.due.is_some_and(|due| due < height);
         for _ in 0..CHUNKS_PER_BLOCK {
             let Some(chunk) = self.chunks.front().cloned().filter(is_over) else {
                 return;
             };
-            if self.len - (chunk.records.len() as u64) < retained {
-                return;
-            }
 
-            for offset in 0..chunk.writes.len() {
-                let oldest = position(&chunk, offset);
-                self.twins.remove(oldest, |at| write_at(&self.chunks, at));
-            }
-
+            self.remove_from_twins(&chunk);
+            self.key_chunks
+                .pop_front_if(|keys| keys.number == chunk.number);
             self.chunks.pop_front();
             if let Some(next) = self.chunks.front() {
                 let step = next.number.wrapping_sub(chunk.number);
@@ -361,7 +418,7 @@ impl IdTable {
             }
 
             self.index.forget_below(chunk.number.saturating_add(1));
-            self.writes -= chunk.writes.len() as u64;
+            refund(&mut self.all_accounts, &chunk);
             self.len -= chunk.records.len() as u64;
             changes.push(IdChange {
                 scope: self.scope,

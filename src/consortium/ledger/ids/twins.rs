@@ -10,7 +10,8 @@
 //! is one block earlier. The sequence number and the operation stay the same, so that clients of
 //! every release recognise the confirmed write as an attempt with that id.
 //!
-//! Named writes stay in memory. From format 7, a table that has many of them remembers only that a
+//! Named writes stay in memory, and so for only a day. After that, only the signer's lookup finds
+//! the first attempt. From format 7, a table that has many of them remembers only that a
 //! key has written, once in each chunk. Every write of the name's next key then has a twin, which
 //! costs its signer a confirmation but lets no retry through.
 //!
@@ -132,7 +133,7 @@ impl Ledger {
             return signer.name();
         }
 
-        let mut inherited = self.ids.agreed.inherited_keys();
+        let mut inherited = self.inherited_keys();
         let last = inherited.rfind(|inherited| inherited.key == *key)?;
         Some(match &last.client {
             Some(client) => format!("{}/{client}", last.member),

@@ -1,9 +1,8 @@
-//! From format 7, the table of ids takes thousands of ids a second, and keeps them out of memory.
+//! From format 7, the table of ids forgets none, and keeps them out of memory.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use consortium_blocks::Feature;
-use consortium_blocks::quota::Division;
 
 use super::ids::Run;
 use super::ids_of_names::{NEW, NEWEST, OLD};
@@ -63,20 +62,22 @@ impl Run {
 }
 
 #[test]
-fn from_format_7_one_member_has_room_for_3000_ids_a_second() {
-    let members = BTreeSet::from(["alice", "bob", "carol", "dave"].map(Arc::from));
-    let rates = [FORMAT - 1, FORMAT].map(|format| {
-        let limit = ids_limit(&Parameters::default(), LedgerRules::new(format, 0));
-        let common = Division::new(limit, &members).common();
-        [limit, common].map(|ids| ids / (25 * 3_600))
-    });
-    assert_eq!(rates, [[266, 200], [4_266, 3_200]]);
+fn from_format_7_an_account_pays_for_its_ids_for_good() {
+    let limits = [FORMAT - 1, FORMAT]
+        .map(|format| ids_limit(&Parameters::default(), LedgerRules::new(format, 0)));
+    assert_eq!(limits, [24_000_000, 384_000_000]);
 
     for (format, factor) in [(FORMAT - 1, 1), (FORMAT, 16)] {
         let mut run = Run::new(format);
         assert_eq!(run.flood(0, 0), factor * (1_530 + 120));
         assert_eq!(run.flood(1, 0), factor * 120, "a share stays free");
         assert_eq!(run.send(0, 0, "x"), "completed");
+
+        run.pass(26, 3);
+        run.pass(24, 110);
+        run.restart();
+        let expected = if format < FORMAT { "executed" } else { "busy" };
+        assert_eq!(run.send(0, 1 << 40, "x"), expected);
     }
 }
 
@@ -102,25 +103,51 @@ fn a_ledger_with_its_ids_in_a_file_computes_the_same() {
         run.pass(26, 1);
         run.pass(24, 102);
     }
-    assert_eq!(pages.load(Ordering::Relaxed), 1, "the others are forgotten");
+    assert_eq!(pages.load(Ordering::Relaxed), 5);
+    let sizes = in_file.ledger.id_chunks().into_iter();
+    let sizes = Vec::from_iter(sizes.map(|chunk| chunk.to_bytes().len() - 36));
+    assert_eq!(sizes[..5], [1_024 * 24; 5], "the named writes are gone");
     assert_eq!(in_file.ledger.digest(), in_memory.ledger.digest());
     in_file.restart();
 }
 
 #[test]
-fn from_format_7_a_quiet_ledger_recognises_a_retry_after_ten_years() {
-    for (format, expected) in [(FORMAT - 1, "executed"), (FORMAT, "completed")] {
-        let mut run = Run::new(format);
-        for year in 0..10 {
-            assert_eq!(run.send(0, year, "open"), "executed");
-            run.pass(26, 1);
-            run.pass(365 * 24, 102);
-        }
-
+fn from_format_7_an_id_outlasts_ten_years_new_keys_and_restores() {
+    let age = |run: &mut Run| {
+        run.pass(26, 1);
+        run.pass(365 * 24, 102);
         run.restart();
+    };
+    let keys = [OLD, NEW].map(|key| secret(key).public());
+
+    for format in [FORMAT - 1, FORMAT] {
+        let mut run = Run::new(format);
+        run.add(0, OLD);
+        assert_eq!(run.send(OLD, 1, "open"), "executed");
+        run.replace(0, NEW);
+        for year in 0..10 {
+            age(&mut run);
+            assert_eq!(run.send(NEW, 100 + year, "pay"), "executed");
+            if year == 4 {
+                let earlier = run.ledger.earlier_keys(&keys[1]);
+                assert_eq!(earlier[0].may_have_ids, format == FORMAT);
+            }
+        }
         run.ledger = through_a_snapshot(&run.genesis, &run.ledger);
-        assert_eq!(run.ledger.ids_by_account(), BTreeMap::new());
-        assert_eq!(run.send(0, 0, "open"), expected);
+
+        for _ in 0..2 {
+            run = run.successor();
+            age(&mut run);
+        }
+        let earlier = run.ledger.earlier_keys(&keys[1]).into_iter();
+        let earlier = Vec::from_iter(earlier.map(|earlier| earlier.key));
+        let first = run.ledger.height_of_id(&(keys[0], 1));
+        if format == FORMAT {
+            assert_eq!((earlier, first), (vec![keys[0]], Some(Height(0))));
+            assert_eq!(run.send(NEW, 100, "pay"), "completed");
+        } else {
+            assert_eq!((earlier, first), (vec![], None));
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::threads::messages::ToReplica;
 /// How long a key is listed at least, in block time. It may have used ids after it lost its name.
 const LISTED_US: u64 = 25 * 3_600 * 1_000_000;
 
-/// Returns the keys that have recently had the name that `key` has now.
+/// Returns the keys that have had the name that `key` has now.
 pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Refusal> {
     // The name is read first, because clients cache the list of a named key.
     let (height, register) = handle.parts.shared_status.register();
@@ -47,6 +47,13 @@ pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Re
         Ok(found)
     };
     handle.read(read).await
+}
+
+/// Returns for each of `ids` whether the ledger remembers its transaction.
+pub(super) async fn used(handle: &Handle, ids: Vec<api::IdOfKey>) -> Result<Vec<bool>, Refusal> {
+    let names = Vec::from_iter(ids.iter().map(|id| (id.client, id.sequence)));
+    let used = handle.ask_replica(|reply| ToReplica::UsedIds(names, reply));
+    used.await.map_err(refusal)
 }
 
 /// Returns whether the block at `height` may be younger than [`LISTED_US`].

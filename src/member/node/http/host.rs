@@ -290,6 +290,10 @@ impl api::Host for Handle {
         Box::pin(former_keys::of(self, client))
     }
 
+    fn used_ids(&self, ids: Vec<api::IdOfKey>) -> Answer<'_, Vec<bool>> {
+        Box::pin(former_keys::used(self, ids))
+    }
+
     fn directory(&self) -> Answer<'_, api::statements::Directory> {
         self.read(|parts| Ok(parts.directory.list()))
     }

@@ -96,7 +96,7 @@ pub(super) fn usage(parts: &Parts) -> Usage {
     usage
 }
 
-/// Describes the table of ids, which exists from format 4. Ids expire, so there is no forecast.
+/// Describes the table of ids, which exists from format 4.
 fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
     let (_, register) = parts.shared_status.register();
     let rules = register.rules_in_effect();
@@ -244,8 +244,7 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
     let remedy = if resource == Resource::Transactions.name() {
         "sign with an earlier expiry, or vote for a larger share with `consortium quota share`"
     } else if resource == IDS {
-        "write fewer ids a day, or vote for a larger share of transactions with `consortium quota \
-         share`"
+        "vote for a larger share of transactions with `consortium quota share`"
     } else {
         STORAGE_REMEDY
     };

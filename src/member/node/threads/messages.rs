@@ -95,6 +95,8 @@ pub(crate) enum ToReplica {
     RecallId(PublicKey, u64, oneshot::Sender<Option<Height>>),
     /// Requests what the table of ids says about a transaction of this key.
     JudgeId(PublicKey, Transaction, oneshot::Sender<Option<Verdict>>),
+    /// Requests for each key and sequence number whether the ledger remembers its transaction.
+    UsedIds(Vec<(PublicKey, u64)>, oneshot::Sender<Vec<bool>>),
     /// Requests the keys that have had this key's name before it.
     EarlierKeys(PublicKey, oneshot::Sender<Vec<EarlierKey>>),
     /// A relayed read needs links to the committee.

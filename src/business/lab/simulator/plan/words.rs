@@ -356,8 +356,6 @@ words! {
         Together = "together",
         /// Values have text that programs tend to normalise or escape.
         Unicode = "unicode",
-        /// The write's id carries the time of its first attempt.
-        Dated = "dated",
         /// The write is meant to follow an erasure.
         Rewrite = "rewrite",
         /// The rulebook also gets an order with bills.

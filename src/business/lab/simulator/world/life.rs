@@ -347,6 +347,9 @@ impl World {
             consortium_kernel::suspend(jump);
             self.observer.make_block().await?;
             if jump > DAY {
+                if !self.ledger.is_upgraded().await? {
+                    self.forgotten_requests = self.requests.len();
+                }
                 self.model.note(Fact::DaysPassed);
                 self.model.approvers.clear();
             }

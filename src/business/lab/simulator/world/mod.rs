@@ -99,6 +99,8 @@ struct World {
     observer: Observer,
     ledger: Ledger,
     requests: Vec<Request>,
+    /// How many of them are not repeated, because the previous format may have forgotten their ids.
+    forgotten_requests: usize,
     proposals: Vec<Proposal>,
     /// The number of ids that writes have used.
     ids: usize,
@@ -186,6 +188,7 @@ impl World {
             observer: Observer::new(&ledger)?,
             ledger,
             requests: Vec::new(),
+            forgotten_requests: 0,
             proposals: Vec::new(),
             ids: 0,
             ballot: None,

@@ -84,15 +84,8 @@ impl World {
         }
 
         self.ids += 1;
-        let mut id = format!("request-{}", self.ids);
-        if step.has(Flag::Dated) {
-            id = consortium_client::dated_id(&id);
-        } else {
-            origin.facts.insert(Fact::UndatedId);
-        }
-
         Some(Write {
-            id,
+            id: format!("request-{}", self.ids),
             company: step.company,
             partner: None,
             via,
@@ -254,7 +247,8 @@ impl World {
             .requests
             .iter()
             .rposition(|request| is_own(request) && !request.is_answered);
-        let Some(index) = unanswered.or(self.requests.iter().rposition(is_own)) else {
+        let index = unanswered.or(self.requests.iter().rposition(is_own));
+        let Some(index) = index.filter(|index| *index >= self.forgotten_requests) else {
             return Ok(Outcome::Skipped);
         };
 

@@ -310,6 +310,11 @@ impl Driver {
                 let verdict = self.replica.ledger().recall_id(&name, &transaction);
                 reply.send(verdict).ok();
             }
+            ToReplica::UsedIds(names, reply) => {
+                let ledger = self.replica.ledger();
+                let used = names.iter().map(|name| ledger.remembers(name));
+                reply.send(used.collect()).ok();
+            }
             ToReplica::EarlierKeys(key, reply) => {
                 reply.send(self.replica.ledger().earlier_keys(&key)).ok();
             }

@@ -1,0 +1,98 @@
+//! Asks whether ids are unused under former keys, in one request for all concurrent writes.
+//!
+//! A name's former keys matter for as long as the ledger exists, so this question comes before
+//! nearly every write with an id. It is only a short cut. Whenever the answer is not clear, the
+//! write looks its id up by itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consortium_api::IdOfKey;
+use consortium_crypto::PublicKey;
+use futures_util::FutureExt;
+use hyper::Method;
+use tokio::time::Instant;
+
+use super::former_keys::Support;
+use crate::connect::batcher::{Answers, Batcher};
+use crate::connect::member_api::parse;
+use crate::{Api, AskError, Shared, sequence_of};
+
+/// The questions that are waiting to be sent. Each has the names of one id under all former keys.
+pub(crate) type Questions = Arc<Batcher<Vec<IdOfKey>, bool>>;
+
+impl Shared {
+    /// Returns whether a correct member says that none of `keys` has used `id`.
+    pub(super) async fn is_unused_by(
+        self: &Arc<Self>,
+        keys: Vec<PublicKey>,
+        id: &str,
+        start: Instant,
+    ) -> bool {
+        let name = |key: PublicKey| IdOfKey::new(key, sequence_of(&key, id));
+        let names = Vec::from_iter(keys.into_iter().map(name));
+
+        let shared = Arc::clone(self);
+        let together = move |questions| {
+            let unused = shared.are_unused(questions, start);
+            let answers = unused.map(|unused| Answers {
+                each: unused.into_iter().map(Some).collect(),
+                lacks_route: false,
+            });
+            answers.boxed()
+        };
+        let own = vec![names.clone()];
+        let alone = Arc::clone(self).are_unused(own, start);
+        let alone = alone.map(|unused| unused == [true]).boxed();
+        self.unused_ids.ask(names, Box::new(together), alone).await
+    }
+
+    #[crate::compiled_once]
+    async fn are_unused(
+        self: Arc<Self>,
+        questions: Vec<Vec<IdOfKey>>,
+        start: Instant,
+    ) -> Vec<bool> {
+        let link = self.link();
+        let apis = link.transport.doors();
+        let names = &questions.concat();
+        let ask = |member: usize, limit| async move {
+            let Some(api) = apis.get(member) else {
+                return Ok(Vec::new());
+            };
+            match api.used_ids(names, limit).await {
+                // An earlier release or a proxy lacks the route. Such an answer clears no id.
+                Err(AskError::Problem(problem)) if !problem.passes() => Ok(Vec::new()),
+                Err(AskError::Malformed(_)) => Ok(Vec::new()),
+                answer => answer,
+            }
+        };
+
+        let poll = self.poll(&link, start, ask, |_| false).await;
+        let Some(poll) = poll.ok().filter(|poll| !poll.is_empty()) else {
+            return vec![false; questions.len()];
+        };
+
+        let mut unused = Vec::new();
+        let mut first = 0;
+        for question in &questions {
+            let range = first..first + question.len();
+            let may_be_used = |answer: &Vec<bool>| {
+                let used = answer.get(range.clone());
+                used.is_none_or(|used| used.contains(&true))
+            };
+            unused.push(poll.support(may_be_used) == Support::Refuted);
+            first = range.end;
+        }
+        unused
+    }
+}
+
+impl Api {
+    async fn used_ids(&self, ids: &[IdOfKey], limit: Duration) -> Result<Vec<bool>, AskError> {
+        let body = serde_json::to_vec(ids).expect("ids should serialize to JSON");
+        let sent = self.exchange(Method::POST, "/v1/used-ids", body.into(), limit, limit);
+        let (status, body) = sent.await?;
+        parse(status, &body)
+    }
+}
