@@ -193,8 +193,8 @@ pub trait Host: Send + Sync + 'static {
     fn make_current(&self, read: CurrentRead) -> Answer<'_, Vec<String>>;
 
     /// Returns the names and public keys of the members and of their registered clients,
-    /// either all of them or only those `among` the given keys.
-    fn signers(&self, among: Option<Vec<PublicKey>>) -> Answer<'_, Signers>;
+    /// either all of them or only those `among` the given names and keys.
+    fn signers(&self, among: Option<Vec<String>>) -> Answer<'_, Signers>;
 
     /// Returns the keys that have recently had the name that `client` has now.
     fn former_keys(&self, client: PublicKey) -> Answer<'_, FormerKeys>;

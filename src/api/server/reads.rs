@@ -319,16 +319,26 @@ pub(super) async fn faults(
 #[serde(deny_unknown_fields)]
 pub(super) struct SignersQuery {
     keys: Option<String>,
+    names: Option<String>,
 }
 
 pub(super) async fn signers(
     member: Member,
     Ask(query): Ask<SignersQuery>,
 ) -> Result<Json<Signers>, Problem> {
-    let parse = |keys: String| keys.split(',').map(str::parse).collect();
-    let keys: Result<Option<Vec<PublicKey>>, _> = query.keys.map(parse).transpose();
-    let keys = keys.map_err(|why| Problem::malformed(format!("keys: {why}")))?;
-    member.state.read(member.host.signers(keys)).await.map(Json)
+    for key in query.keys.iter().flat_map(|keys| keys.split(',')) {
+        let parsed = key.parse::<PublicKey>();
+        parsed.map_err(|why| Problem::malformed(format!("keys: {why}")))?;
+    }
+
+    let lists = query.keys.iter().chain(&query.names);
+    let wanted = Vec::from_iter(lists.flat_map(|list| list.split(',')).map(str::to_owned));
+    let among = (!wanted.is_empty()).then_some(wanted);
+    member
+        .state
+        .read(member.host.signers(among))
+        .await
+        .map(Json)
 }
 
 pub(super) async fn former_keys(

@@ -1,7 +1,11 @@
 //! Describes the rulebook, as far as a caller may see it.
 
+use std::collections::BTreeSet;
+
 use consortium_records::{Mode, Who};
-use consortium_rulebook::{Action, Derivation, Field, Form, Kind, Rulebook, Space, SpaceTotal};
+use consortium_rulebook::{
+    Action, Companies, Derivation, Field, Form, Kind, Rulebook, Space, SpaceTotal,
+};
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -9,11 +13,18 @@ use crate::actions::constants;
 use crate::api::{self, FieldType};
 use crate::desk::Desk;
 use crate::json::Json;
+use crate::problem::Problem;
 use crate::spaces::{Book, text_of};
 
 impl Desk {
-    pub(crate) fn rulebook(&self, caller: &Caller) -> api::Rulebook {
+    pub(crate) async fn rulebook(&self, caller: &Caller) -> Result<api::Rulebook, Problem> {
         let book = self.mirror.book();
+        let mut members = BTreeSet::from_iter(book.members().cloned());
+        if book.has_partners() {
+            let names = self.ledger.signers().await?;
+            members.extend(names.signers.into_iter().map(|signer| signer.member));
+        }
+
         let writers = [&self.company, &self.signer];
         let is_us = |who: &Who| *who == Who::Everybody || writers.contains(&&who.to_string());
 
@@ -71,13 +82,14 @@ impl Desk {
         }
 
         let rulebook = book.rulebook.as_ref();
-        api::Rulebook {
+        Ok(api::Rulebook {
             title: rulebook.and_then(Rulebook::title).map(str::to_owned),
             labels: rulebook.map(Rulebook::labels).cloned().unwrap_or_default(),
             time_zone: rulebook.and_then(Rulebook::time_zone).map(str::to_owned),
-            members: book.members().cloned().collect(),
+            members: members.into_iter().collect(),
+            has_partners: book.has_partners(),
             spaces,
-        }
+        })
     }
 }
 
@@ -197,6 +209,9 @@ fn show_field(field: &Field) -> api::Field {
                 shown.refers_to = Some(space.clone());
                 FieldType::Reference
             } else if field.kind == Kind::Member {
+                if let Companies::Group(companies) = &field.companies {
+                    shown.choices = Some(companies.iter().cloned().collect());
+                }
                 FieldType::Member
             } else {
                 FieldType::Text

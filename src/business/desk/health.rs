@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::slice::from_ref;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -154,7 +155,7 @@ impl Health {
         loop {
             let asked_at = Instant::now();
             let page = desk.client.query(Query::Get(RULEBOOK.into(), None)).await;
-            let names = desk.ledger.signers().await;
+            let names = desk.ledger.signers_named(from_ref(&desk.signer)).await;
             let applied = desk.mirror.last_known().next_sequence;
             let is_loaded = desk.mirror.is_loaded();
 

@@ -188,7 +188,7 @@ impl Desk {
         if lacks_only_signatures && !problems.is_empty() {
             let parties = partners
                 .iter()
-                .map(|name| Who::Member(name.as_str().into()))
+                .flat_map(|name| name.parse::<Who>())
                 .collect();
             match Box::pin(self.try_terms(&terms, &parties, &book)).await {
                 Ok(()) => {

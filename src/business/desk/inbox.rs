@@ -108,11 +108,8 @@ impl Desk {
             .filter(|field| field.kind == Kind::Member && !field.is_private())
         {
             let name = record.field(&field.name).and_then(Json::text);
-            parties.extend(
-                book.members()
-                    .find(|member| Some(member.as_str()) == name)
-                    .cloned(),
-            );
+            let company = name.filter(|name| book.can_name(field, name));
+            parties.extend(company.map(str::to_owned));
         }
         parties.remove(&self.company);
 

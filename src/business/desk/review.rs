@@ -138,8 +138,14 @@ pub(crate) async fn replaced_identities(
     }
 
     let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
-    let names = desk.ledger.signers().await?;
-    for company in book.members() {
+    let mut companies = BTreeSet::from_iter(book.members().cloned());
+    if book.has_partners() {
+        companies.extend(keyring.recipients_of(&desk.company).await?);
+    }
+
+    let companies = Vec::from_iter(companies);
+    let names = desk.ledger.signers_named(&companies).await?;
+    for company in &companies {
         let known = keyring.remembered_key(&Who::Member(company.as_str().into()))?;
         if let Some(key) = names.key_of(company)
             && known.is_some_and(|known| known != key)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Rulebook, Space};
+use consortium_rulebook::{Field, Rulebook, Space};
 
 use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
@@ -50,6 +50,15 @@ impl Book {
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &String> {
         self.rulebook.iter().flat_map(Rulebook::members)
+    }
+
+    pub(crate) fn has_partners(&self) -> bool {
+        self.rulebook.as_ref().is_some_and(Rulebook::has_partners)
+    }
+
+    pub(crate) fn can_name(&self, field: &Field, company: &str) -> bool {
+        let rulebook = self.rulebook.as_ref();
+        rulebook.is_some_and(|rulebook| rulebook.can_name(field, company))
     }
 
     pub(crate) fn named(&self, name: &str) -> Option<&Space> {

@@ -30,7 +30,10 @@ impl Desk {
     }
 
     async fn pending(&self) -> Result<Pending, RequestError> {
-        let identity = self.ledger.signers().await?.key_of(&self.company);
+        let names = self
+            .ledger
+            .signers_named(std::slice::from_ref(&self.company));
+        let identity = names.await?.key_of(&self.company);
         let own = identity.iter().map(MemberId::of).collect();
         pending::collect(&self.ledger, &own).await
     }

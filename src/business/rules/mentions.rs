@@ -50,6 +50,18 @@ fn tested_name(node: &Node) -> Option<&Node> {
     }
 }
 
+/// Adds the `/desk` of each `signed(company + "/desk")`.
+pub(crate) fn collect_suffixes<'a>(node: &Node, literals: &'a str, suffixes: &mut Vec<&'a str>) {
+    if let Some(Node::Binary(Binary::Add, parts)) = tested_name(node)
+        && let Node::Literal(Value::String(text)) = &parts[1]
+    {
+        suffixes.push(&literals[text.range()]);
+    }
+    for child in node.children() {
+        collect_suffixes(child, literals, suffixes);
+    }
+}
+
 /// Adds the names in `signed("a")`, `"a" in signers` and `["a", "b"].all(name, signed(name))`.
 /// `loops` has the collections of the enclosing loops, starting with the outermost one.
 pub(crate) fn collect_signers<'a>(

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::context::Context;
 use crate::evaluate::Evaluator;
-use crate::mentions::{collect_signers, divides_amount, uses_key_name};
+use crate::mentions::{collect_signers, collect_suffixes, divides_amount, uses_key_name};
 use crate::parser::parse;
 use crate::reads::{Analysis, Read};
 use crate::rejection::{Reason, Rejection};
@@ -303,6 +303,15 @@ impl RuleSet {
             names.dedup();
             (rule, names)
         })
+    }
+
+    /// Returns the texts that the rules append to a signer's name, as in `signed(c + "/desk")`.
+    pub fn client_suffixes(&self) -> Vec<&str> {
+        let mut suffixes = Vec::new();
+        for rule in &self.rules {
+            collect_suffixes(&rule.root, &self.literals, &mut suffixes);
+        }
+        suffixes
     }
 
     /// Checks one write or erasure. Use the same `steps` for all the writes of an operation.

@@ -5,6 +5,7 @@
 //! limit asks for that, or if its token was rejected and the token's file has changed.
 //! With one of the ledger's keys, it is also repeated if its session has become outdated.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ use crate::{AskError, ClientError, Credentials, EventStream};
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The most memory that is reserved for a response before its bytes have arrived.
 const RESERVED_BYTES_MAX: usize = 4 << 20;
+/// The longest list of names in a URL. Proxies commonly refuse a request line of over 8 KiB.
+const NAMES_BYTES_MAX: usize = 4 << 10;
 /// The maximum length of a path with its query. nginx and Apache accept request lines of 8 KiB.
 pub const PATH_BYTES_MAX: usize = 7_000;
 /// The extra time that a submission waits, so that the member's own timeout error can arrive.
@@ -199,14 +202,28 @@ impl Api {
         self.get("/v1/signers", limit).await
     }
 
-    /// Returns the names of `keys`.
-    pub async fn signers_among(
+    /// Returns the entries of the signers that have one of these `names` or public keys. Unlike the
+    /// whole list, the response does not grow with the number of partners and clients.
+    pub async fn signers_named(
         &self,
-        keys: &[PublicKey],
+        names: &[String],
         limit: Duration,
     ) -> Result<Signers, AskError> {
-        let keys = Vec::from_iter(keys.iter().map(PublicKey::to_string)).join(",");
-        self.get(&format!("/v1/signers?keys={keys}"), limit).await
+        let joined = names.join(",");
+        let query = utf8_percent_encode(&joined, NON_ALPHANUMERIC).to_string();
+        if query.len() <= NAMES_BYTES_MAX {
+            match self.get(&format!("/v1/signers?names={query}"), limit).await {
+                // During an upgrade, a member of the previous release does not know the parameter.
+                Err(error) if error.has_code(ProblemCode::Malformed) => {}
+                answer => return answer,
+            }
+        }
+
+        let wanted = BTreeSet::from_iter(names);
+        let mut list = self.signers(limit).await?;
+        list.signers
+            .retain(|it| wanted.contains(&it.name) || wanted.contains(&it.key.to_string()));
+        Ok(list)
     }
 
     /// Returns the members' API addresses and the clients' scopes (`GET /v1/access`).

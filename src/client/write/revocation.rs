@@ -21,7 +21,8 @@ impl Client {
         }
 
         // A new identity key is a client while it takes over, and then loses only that name.
-        let ask = |api: Api, limit| async move { api.signers_among(&[key], limit).await };
+        let ask =
+            |api: Api, limit| async move { api.signers_named(&[key.to_string()], limit).await };
         let lists = Vec::from_iter(members.ask_most(ask).await.into_iter().flatten());
         let naming = lists.iter().filter(|list| list.entry_of(&key).is_some());
         2 * naming.count() <= lists.len()

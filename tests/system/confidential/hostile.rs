@@ -265,12 +265,18 @@ fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Ledger) {
     shell.fails(&add, "no_reading_key: reading-key announce --key NAME");
     shell.done("reading-key announce --key shop");
     // The liar claims that its own key, which has a reading key, is that of bob/shop.
-    liar.rewrite(|path, text| {
-        if path != "/v1/signers" {
+    let own_key = crate::access::keys::identity(&four.place, "carol").public();
+    liar.rewrite(move |path, text| {
+        if !path.starts_with("/v1/signers") {
             return text;
         }
-        let text = text.replace("\"bob/shop\"", "\"bob/other\"");
-        text.replace("\"name\":\"carol\"", "\"name\":\"bob/shop\"")
+        let mut list: Value = serde_json::from_str(&text).unwrap();
+        for signer in list["signers"].as_array_mut().unwrap() {
+            if signer["name"] == "bob/shop" {
+                signer["key"] = own_key.to_string().into();
+            }
+        }
+        list.to_string()
     });
     four.through(&[&liar])
         .fails(&add, "confidential: does not have the name bob/shop");

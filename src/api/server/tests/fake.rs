@@ -316,7 +316,7 @@ impl Host for Fake {
         (bytes_each > 200).then_some(32)
     }
 
-    fn signers(&self, _: Option<Vec<PublicKey>>) -> Answer<'_, Signers> {
+    fn signers(&self, _: Option<Vec<String>>) -> Answer<'_, Signers> {
         let nobody = Signers {
             height: Height(9),
             signers: Vec::new(),

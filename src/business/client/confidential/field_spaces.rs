@@ -137,6 +137,17 @@ impl Keyring {
         Ok(prefixes)
     }
 
+    /// Returns the companies for which `company` has encrypted private fields.
+    pub async fn recipients_of(
+        &self,
+        company: &str,
+    ) -> Result<BTreeSet<String>, ConfidentialError> {
+        let own = format!("{PRIVATE}{company}/");
+        let prefixes = self.0.opener.prefixes(own.as_bytes()).await?;
+        let spaces = prefixes.iter().filter_map(|prefix| FieldSpace::of(prefix));
+        Ok(spaces.flat_map(|(space, _)| space.parties).collect())
+    }
+
     /// Fails if one of `companies` has a new identity key that the user has not accepted. It
     /// remembers and changes nothing, and leaves all other errors to the write.
     pub(crate) async fn require_accepted(
@@ -300,7 +311,7 @@ impl Keyring {
             return readers;
         }
 
-        let lists = self.signers(Some(&keys)).await;
+        let lists = self.signers(&keys).await;
         let enough = self.enough_to_revoke();
         readers.retain(|key, who| {
             let name = who.to_string();

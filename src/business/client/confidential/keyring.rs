@@ -328,19 +328,15 @@ impl Keyring {
         floor.fetch_max(height.0, Ordering::Relaxed);
     }
 
-    /// Returns the members' lists of named keys, which come without a proof. If `keys` are given,
-    /// the lists may lack all others, of which there can be thousands.
-    pub(super) async fn signers(&self, keys: Option<&[PublicKey]>) -> Vec<Signers> {
+    /// Returns what each member says about the `wanted` names or keys. It comes without a proof.
+    pub(super) async fn signers(&self, wanted: &[impl ToString]) -> Vec<Signers> {
+        let names = &Vec::from_iter(wanted.iter().map(ToString::to_string));
         let Ok(members) = self.client().members() else {
             return Vec::new();
         };
 
-        let lists = members.ask_most(|api, limit| async move {
-            match keys {
-                Some(keys) => api.signers_among(keys, limit).await,
-                None => api.signers(limit).await,
-            }
-        });
+        let lists =
+            members.ask_most(|api, limit| async move { api.signers_named(names, limit).await });
         lists.await.into_iter().flatten().collect()
     }
 }

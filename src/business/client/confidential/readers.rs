@@ -390,7 +390,7 @@ impl Keyring {
         wanted: Vec<Who>,
         replaced: &BTreeSet<Who>,
     ) -> Result<Readers, ConfidentialError> {
-        let lists = self.signers(None).await;
+        let lists = self.signers(&wanted).await;
         let mut readers = Readers::new();
         for who in wanted {
             let mut votes = BTreeMap::new();

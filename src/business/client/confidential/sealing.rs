@@ -301,7 +301,7 @@ impl Keyring {
     #[crate::compiled_once]
     pub(super) async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
         let keys = Vec::from_iter(seen.space.readers.keys().copied());
-        let lists = self.signers(Some(&keys)).await;
+        let lists = self.signers(&keys).await;
 
         for (key, reader) in &seen.space.readers {
             let name = reader.who.to_string();

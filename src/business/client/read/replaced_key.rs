@@ -128,8 +128,8 @@ impl KeyWatch {
         let key = self.key;
         let limit = self.members.limit();
         let ask = |api: Api| async move {
-            let keys = [key];
-            let request = || api.signers_among(&keys, limit);
+            let keys = [key.to_string()];
+            let request = || api.signers_named(&keys, limit);
             let list = since(floor, request, |list: &Signers| list.height).await;
             list.map(|list| (list.entry_of(&key).is_some(), list.height))
         };

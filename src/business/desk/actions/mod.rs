@@ -234,7 +234,8 @@ impl Desk {
 
             match problem {
                 Some(problem) if lacks_only_signatures(&problem) => {
-                    parties.extend(problem.place.partners.into_iter().map(Who::Member));
+                    let names = problem.place.partners.iter();
+                    parties.extend(names.flat_map(|name| name.parse::<Who>()));
                 }
                 Some(problem) if signed.is_empty() => {
                     return Err(self.unless_attempted(ticket.ledger_id, problem).await);

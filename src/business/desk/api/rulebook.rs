@@ -15,6 +15,8 @@ pub(crate) struct Rulebook {
     pub(crate) title: Option<String>,
     /// The values of a field of the type `member`.
     pub(crate) members: Vec<String>,
+    /// Whether such a field also takes a company that joins the ledger later.
+    pub(crate) has_partners: bool,
     /// The names by which people know those companies, as far as the rulebook states them.
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) time_zone: Option<String>,
@@ -84,6 +86,7 @@ pub(crate) struct Field {
     pub(crate) is_fixed: bool,
     /// The most decimal places.
     pub(crate) places: Option<u8>,
+    /// The values of a choice, or the companies of the group that is the field's type.
     pub(crate) choices: Option<Vec<String>>,
     /// The space whose key this field holds. The caller may lack the right to read it.
     pub(crate) refers_to: Option<String>,

@@ -89,7 +89,7 @@ pub(super) async fn metrics(State(app): Shared, _: Known) -> Metrics {
 
 pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Answer<api::Rulebook> {
     app.desk.current().await?;
-    Ok(Json(app.desk.rulebook(&caller)))
+    Ok(Json(Box::pin(app.desk.rulebook(&caller)).await?))
 }
 
 pub(super) async fn genesis(State(app): Shared, _: Known) -> Result<Attachment, Problem> {

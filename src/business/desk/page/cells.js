@@ -157,23 +157,24 @@ export function avatar(/** @type {string} */ name) {
   });
 }
 
-/** @param {string} name */
-export const company = (name) =>
-  el("span", { class: "company" }, avatar(name), named(companyName(name), name));
+/** Shows who acts within a company. @param {string} name */
+const actor = (name) => el("span", { class: "soft actor" }, soft(" · "), clipped(name));
 
-/** Shows the company that signed, with its person or else its program. @param {Signer} by */
+/** Shows a company, followed by its client if `name` has one. @param {string} name */
+export function company(name) {
+  const [member, client] = name.split("/");
+  const own = el("span", { class: "company" }, avatar(member), named(companyName(member), member));
+  return client ? el("span", {}, own, actor(client)) : own;
+}
+
+/** Shows the company that signed, with its client and its person or program. @param {Signer} by */
 export function signer({ name, person, person_name: personName }) {
   const [member, client] = name.split("/");
-  const actor = personName ?? person ?? client;
+  const someone = personName ?? person;
+  // People sign at their company's desk, so only another client needs to be named beside them.
+  const key = someone && client === "desk" ? member : name;
   const title = person ? `${name} · ${person}` : name;
-  return el(
-    "span",
-    { title },
-    company(member),
-    actor &&
-      !PSEUDONYM.test(actor) &&
-      el("span", { class: "soft actor" }, soft(" · "), clipped(actor)),
-  );
+  return el("span", { title }, company(key), someone && !PSEUDONYM.test(someone) && actor(someone));
 }
 
 /** Marks a field that the company cannot read. @param {HiddenField} hidden */
@@ -260,8 +261,11 @@ function shownString(field, value, { isBrief }) {
         named(choiceLabel(field, value), value),
       );
     }
-    case "member":
-      return session.rulebook.members.includes(value) ? company(value) : misfit();
+    case "member": {
+      const { members, has_partners: hasPartners } = session.rulebook;
+      const mayBeNew = hasPartners && !field.choices && !value.includes("/");
+      return mayBeNew || (field.choices ?? members).includes(value) ? company(value) : misfit();
+    }
     case "date": {
       const day = dayInWords(value);
       return day ? el("time", { datetime: value, dir: "auto" }, day) : misfit();

@@ -218,7 +218,7 @@ function controlFor(field, value, blank) {
     case "choice":
       return oneOf(field.choices ?? [], (value) => choiceLabel(field, value), written, blank);
     case "member":
-      return oneOf(session.rulebook.members, companyName, written, blank);
+      return oneOf(field.choices ?? session.rulebook.members, companyName, written, blank);
     case "boolean":
       return yesOrNo(value, blank);
     case "date":

@@ -38,6 +38,7 @@
  * @property {string} [title]
  * @property {string} [time_zone]
  * @property {string[]} members
+ * @property {boolean} has_partners
  * @property {Record<string, string>} [labels]
  * @property {Space[]} spaces
  */

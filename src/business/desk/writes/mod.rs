@@ -1,5 +1,6 @@
 //! Tries and writes the changes that need neither a partner nor a second person.
 
+mod candidates;
 pub(crate) mod derived;
 pub(crate) mod journal;
 pub(crate) mod log;

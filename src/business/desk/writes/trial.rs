@@ -6,8 +6,8 @@ use std::mem;
 
 use consortium_client::failed_key_of;
 use consortium_client::unstable::erasure_condition;
-use consortium_records::{Condition, FieldSet, Operation, PARTIES_MAX, Update, Who};
-use consortium_rulebook::{Kind, Space};
+use consortium_records::{Condition, FieldSet, Operation, Update, Who};
+use consortium_rulebook::Space;
 
 use super::plan::{Plan, check_types, encode, proposal_of, write_of};
 use super::rejection;
@@ -16,7 +16,7 @@ use crate::api::Change;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, text_of, whole_key};
+use crate::spaces::{Book, text_of};
 
 /// The lifetime of a proposal that is only tried.
 pub(crate) const TRIAL_SECONDS: u32 = 3600;
@@ -195,7 +195,7 @@ impl Desk {
             outcome => return outcome,
         };
 
-        let mut partners = self.candidates(terms, book);
+        let mut partners = Box::pin(self.candidates(terms, book)).await?;
         if partners.is_empty() {
             return Err(problem);
         }
@@ -215,7 +215,10 @@ impl Desk {
             Err(_) => return Err(problem),
         }
 
-        for candidate in partners.clone() {
+        // Any of a company's keys can accept for it, so a client is asked only if a rule needs it.
+        let mut candidates = Vec::from_iter(partners.clone());
+        candidates.sort_by_key(|who| matches!(who, Who::Member(_)));
+        for candidate in candidates {
             partners.remove(&candidate);
             if partners.is_empty() || self.try_terms(terms, &partners, book).await.is_err() {
                 partners.insert(candidate);
@@ -241,52 +244,5 @@ impl Desk {
             }
         }
         Ok(())
-    }
-
-    /// Returns the other companies, as many as an agreement can have. Those that the changes, their
-    /// records or their rules mention come first.
-    fn candidates(&self, terms: &Update, book: &Book) -> BTreeSet<Who> {
-        let mut texts = Vec::new();
-        let mut spaces = BTreeSet::new();
-        let mut keys = BTreeSet::new();
-        for (key, value) in terms.outline().changes {
-            let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
-            texts.push(fields.to_string());
-            spaces.insert(book.name_for(&key));
-
-            // The parties of a new record can be computed from one that it refers to.
-            for field in book
-                .space_of(&key)
-                .into_iter()
-                .flat_map(|space| &space.fields)
-            {
-                if let Kind::Reference { space } = &field.kind
-                    && let Some(named) = fields.get(&field.name).and_then(Json::text)
-                {
-                    keys.extend(book.named(space).map(|space| whole_key(space, named)));
-                }
-            }
-            keys.insert(key);
-        }
-
-        for row in keys
-            .iter()
-            .filter_map(|key| self.mirror.last_known_row(key))
-        {
-            texts.extend(row.fields().map(Json::to_string));
-        }
-        for space in spaces.into_iter().filter_map(|name| book.named(name)) {
-            texts.extend(space.written_rules.iter().map(|(_, text)| text.clone()));
-        }
-
-        let mut others = Vec::from_iter(book.members().filter(|name| **name != self.company));
-        others.sort_by_cached_key(|name| {
-            let quoted = format!("\"{name}\"");
-            !texts.iter().any(|text| text.contains(&quoted))
-        });
-        let chosen = others.into_iter().take(PARTIES_MAX);
-        chosen
-            .map(|name| Who::Member(name.as_str().into()))
-            .collect()
     }
 }

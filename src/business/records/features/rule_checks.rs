@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_application::{Outcome, Signer};
 use consortium_confidential::PRIVATE;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_rules::{
     ChangeVisitor, Context, Revision, Rule, RuleSet, Scratch, Steps, Stopped, Stored,
 };
@@ -273,7 +274,15 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
         // A key is never taken for a name, because a member could choose such a name.
         let mut key = [0; 32];
         if hex::decode_to_slice(name, &mut key).is_ok() {
-            return signers.any(|signer| signer.key().is_some_and(|own| *own.as_bytes() == key));
+            // A dry run knows the parties of a proposal only by their names.
+            let key = PublicKey(Digest(key));
+            let budget = self.step.meter.budget.as_ref();
+            let is_dry_run = budget.is_some_and(|budget| budget.checks.is_dry_run());
+            let holder = is_dry_run.then(|| self.step.signers.name_of(&key).name());
+            let holder = holder.flatten();
+            return signers.any(|signer| {
+                signer.key() == Some(&key) || holder.is_some() && signer.name() == holder
+            });
         }
 
         signers.any(|signer| match (signer, name.split_once('/')) {

@@ -279,9 +279,9 @@ impl api::Host for Handle {
         })
     }
 
-    fn signers(&self, among: Option<Vec<PublicKey>>) -> Answer<'_, api::Signers> {
+    fn signers(&self, among: Option<Vec<String>>) -> Answer<'_, api::Signers> {
         self.read(move |parts| match among {
-            Some(keys) => Ok(super::signers::among(parts, &keys)),
+            Some(names) => Ok(super::signers::among(parts, &names)),
             None => Ok(super::signers::named(parts)),
         })
     }

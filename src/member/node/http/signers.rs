@@ -2,6 +2,8 @@
 //!
 //! The names are the same ones that the application sees when it executes a transaction.
 
+use std::collections::BTreeSet;
+
 use consortium_api::{Problem, Refusal, SignerEntry, Signers};
 use consortium_blocks::Signer;
 use consortium_crypto::PublicKey;
@@ -16,11 +18,19 @@ pub(super) fn named(parts: &Parts) -> Signers {
     Signers { height, signers }
 }
 
-/// Returns those of `keys` that currently have a name.
-pub(super) fn among(parts: &Parts, keys: &[PublicKey]) -> Signers {
+/// Returns the signers that currently have one of these `names` or keys, in the order of the whole
+/// list.
+pub(super) fn among(parts: &Parts, names: &[String]) -> Signers {
     let (height, register) = parts.shared_status.register();
+    let key_of = |name: &String| match name.split_once('/') {
+        Some((member, client)) => register.key_named(member, Some(client)),
+        None => name.parse().ok().or_else(|| register.key_named(name, None)),
+    };
+
+    let keys = BTreeSet::from_iter(names.iter().filter_map(key_of));
     let named = keys.iter().filter_map(|key| register.current_name(key));
-    let signers = named.filter_map(|named| entry(&named)).collect();
+    let mut signers = Vec::from_iter(named.filter_map(|named| entry(&named)));
+    signers.sort_by(|a, b| (&a.member, &a.client).cmp(&(&b.member, &b.client)));
     Signers { height, signers }
 }
 

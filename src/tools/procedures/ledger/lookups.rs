@@ -67,6 +67,13 @@ impl Ledger {
         self.agreed(ask, |list| list.height, is_same).await
     }
 
+    /// Like [`Ledger::signers`], for only the signers that have one of these `names` or keys.
+    pub async fn signers_named(&self, names: &[String]) -> Result<Signers, RequestError> {
+        let ask = async |api: Api, limit| api.signers_named(names, limit).await;
+        let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
+        self.agreed(ask, |list| list.height, is_same).await
+    }
+
     /// Sends the request `ask`, and returns the newest response on which enough members agree.
     /// Fails with `not_current` if there is none.
     pub async fn agreed<T>(

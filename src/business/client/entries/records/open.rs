@@ -542,7 +542,9 @@ impl Entries {
         let members = reader.origin().members()?;
 
         let ask = |api: Api| async move {
-            let list = api.signers_among(&[key], members.limit()).await?;
+            let list = api
+                .signers_named(&[key.to_string()], members.limit())
+                .await?;
             let own = list.signers.into_iter().find(|signer| signer.key == key);
             Ok(own.map(|signer| signer.name))
         };
