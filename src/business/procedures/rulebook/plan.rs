@@ -60,6 +60,7 @@ impl Plan {
         let declarations = book.declarations();
         let declarations = declarations.expect("only edition 1 has none, and it is refused");
         upgrade::require_writable::<Error>(records.ledger).await?;
+        recount::require_format(records, &book).await?;
 
         let declared = documents::all_terms(&book);
         let (replaces, standings) =

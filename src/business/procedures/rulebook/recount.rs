@@ -13,6 +13,30 @@ use super::Error;
 use super::sentences::{Sentence, Topic, shown};
 use super::state::Records;
 use crate::frozen;
+use crate::upgrade::{self, StatusError};
+
+/// The format in which members first keep totals of lines and cells.
+const CELLS_FORMAT: u8 = 7;
+
+/// Fails if the ledger's format is too old for a total of `book`.
+pub(super) async fn require_format(records: &Records<'_>, book: &Rulebook) -> Result<(), Error> {
+    let mut totals = book.spaces().iter().flat_map(|space| &space.totals);
+    let Some(total) = totals.find(|total| total.has_lines_or_cells()) else {
+        return Ok(());
+    };
+
+    match upgrade::require_format(records.ledger, CELLS_FORMAT).await {
+        Ok(_) => Ok(()),
+        Err(StatusError::Request(error)) => Err(error.into()),
+        Err(StatusError::OldFormat { .. }) => Err(Error::Impossible {
+            reason: format!(
+                "the total {} adds up lines or has per, which needs format {CELLS_FORMAT}. First \
+                 upgrade the ledger with `consortium upgrade consent`",
+                total.name
+            ),
+        }),
+    }
+}
 
 /// Returns the obstacles to the totals over `source`, which has had records.
 pub(super) async fn obstacles(

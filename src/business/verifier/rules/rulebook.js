@@ -51,7 +51,7 @@ export const SETTINGS = new Set(
   description owner writers readers prefix prefix_hex hide_keys forgettable mode deletable
   keep_versions keep_for key fields totals rules cases label columns sums amount actions finished
   type one_of refers_to lines places optional fixed erasable computed default public unit multiline
-  sum count by where`.split(/\s+/),
+  sum count by where per`.split(/\s+/),
 );
 
 /** @template {{name: string}} T @param {T[]} items @param {string} wanted */
@@ -76,7 +76,9 @@ export function readRulebook(file, zones) {
     if (hasShortNames) followReferences(space);
     tables.push(space.settings, ...Object.values(space.settings.totals ?? {}));
     for (const field of space.fields) {
-      field.target = find(spaces, field.settings.refers_to);
+      for (const each of [field, ...field.columns]) {
+        each.target = find(spaces, each.settings.refers_to);
+      }
       tables.push(field.settings, ...field.columns.map(({ settings }) => settings));
     }
   }
@@ -160,16 +162,20 @@ function followReferences(space) {
 }
 
 /** @param {[string, any]} declaration @param {Space} space @param {Space[]} spaces */
-function readTotal([name, { sum, count, by, where = {} }], space, spaces) {
-  const [sourceName, summedName] = (sum ?? count).split(".");
+function readTotal([name, { sum, count, by, where = {}, per = [] }], space, spaces) {
+  const [sourceName, ...path] = (sum ?? count).split(".");
   const source = /** @type {Space} */ (find(spaces, sourceName));
-  const references = source.fields.filter(({ target }) => target === space);
-  const reference = find(references, by) ?? references[0];
-  const [condition] = Object.entries(where);
+  const lines = path.length > 1 ? find(source.fields, path[0]) : undefined;
+  const fields = [...(lines?.columns ?? []), ...source.fields];
 
-  const names = [reference.name, summedName, condition?.[0]];
+  const references = fields.filter(({ target }) => target === space);
+  const reference = find(references, by?.split(".").at(-1)) ?? references[0];
+  const [condition] = Object.entries(where);
+  const summed = find(fields, path.at(-1));
+
+  const chosen = per.map((/** @type {string} */ entry) => entry.replace(/^month\((.*)\)$/, "$1"));
+  const names = [reference.name, path[0], condition?.[0], ...chosen];
   const inputs = source.fields.filter((field) => names.includes(field.name));
-  const summed = find(inputs, summedName);
   return { name, readers: [], source, reference, summed, condition, inputs };
 }
 

@@ -27,6 +27,8 @@ pub(super) const FEE_SPACE: &str = "\
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
 fields.order = { refers_to = 'orders' }
+fields.day = 'date'
+fields.lines.lines = { kind = { one_of = ['work', 'travel'] }, hours = 'integer' }
 ";
 /// The other spaces of the flag `totals`. They end with `orders`, so that [`COUNT`] can follow.
 pub(super) const SPACES: &str = "\
@@ -189,6 +191,11 @@ impl Bills {
     pub(crate) fn next_fee_key(&mut self) -> String {
         self.sent += 1;
         format!("{FEES}{:06}", self.sent)
+    }
+
+    /// Returns the fee of half of `count` that goes with the newest key.
+    pub(crate) fn fee(&self, count: u8) -> Value {
+        super::cells::fee(count, self.sent as usize)
     }
 
     /// Takes note of the records that the ledger has now, and returns what is wrong with them.

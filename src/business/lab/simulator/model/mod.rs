@@ -8,6 +8,7 @@
 //! - The model uses no code of the product. Tested by `the_business_model_uses_no_product_code`.
 
 pub(crate) mod bills;
+pub(crate) mod cells;
 pub(crate) mod invoices;
 mod oracles;
 pub(crate) mod quotes;

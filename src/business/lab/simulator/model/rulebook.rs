@@ -21,6 +21,7 @@ owner = 'alice'
 pub(crate) struct Rulebook {
     pub(crate) has_totals: bool,
     pub(crate) has_counts: bool,
+    pub(crate) has_cells: bool,
     has_whole_fees: bool,
     pub(crate) has_quotes: bool,
     pub(crate) has_invoices: bool,
@@ -76,6 +77,7 @@ impl Rulebook {
         self.edit(arguments);
         self.has_totals |= arguments.flags.contains(&Flag::Totals);
         self.has_counts |= self.has_totals && arguments.flags.contains(&Flag::Counts);
+        self.has_cells |= self.has_totals && arguments.flags.contains(&Flag::Cells);
         self.has_whole_fees |= self.has_totals && arguments.flags.contains(&Flag::WholeFees);
         self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
         self.has_invoices |= arguments.flags.contains(&Flag::Invoices);
@@ -276,6 +278,9 @@ impl fmt::Display for Rulebook {
         }
         if self.has_counts {
             f.write_str(bills::COUNT)?;
+        }
+        if self.has_cells {
+            f.write_str(super::cells::TOTAL)?;
         }
         Ok(())
     }

@@ -204,6 +204,11 @@ impl Plan {
     /// Scatters steps on bills among the others, so that they meet the ledger's events.
     fn add_bills(&mut self, dice: &mut Dice) {
         self.extend_first_rulebook(Flag::Totals);
+        // The other seeds begin with a format that has no cells.
+        if !self.seed.is_multiple_of(3) && dice.percent(60) {
+            self.extend_first_rulebook(Flag::Cells);
+        }
+
         let kinds = [
             Kind::Bill,
             Kind::Bill,
@@ -251,9 +256,11 @@ impl Plan {
                 step.arguments.count = Some(dice.pick(&[40, 70, 100]));
             }
             if kind == Kind::Revise {
-                step.arguments
-                    .flags
-                    .extend([Flag::WholeFees, Flag::Everybody]);
+                let edit = dice.pick(&[Flag::WholeFees, Flag::Cells]);
+                step.arguments.flags.extend([edit, Flag::Everybody]);
+            }
+            if kind == Kind::Fee {
+                step.arguments.flags.extend(dice.maybe(30, &[Flag::Amend]));
             }
             if matches!(kind, Kind::HideBill | Kind::MistypeNumber) {
                 step.arguments.with = Some(partner);

@@ -362,6 +362,10 @@ words! {
         Totals = "totals",
         /// That order also gets a count of its bills.
         Counts = "counts",
+        /// That order also adds up the lines of its fees per kind and month.
+        Cells = "cells",
+        /// A fee replaces the newest one.
+        Amend = "amend",
         /// The fees lose their decimal place.
         WholeFees = "whole-fees",
         /// The rulebook also gets quotes.

@@ -166,9 +166,15 @@ impl World {
         }
 
         let line = if step.kind == Kind::Fee {
-            let amount = f64::from(step.arguments.count.unwrap_or(GROSS_UNITS)) / 2.0;
-            let fee = format!(r#"{{"order":"1","amount":{amount}}}"#);
-            format!("submit put {} {fee}", self.model.bills.next_fee_key())
+            let bills = &mut self.model.bills;
+            let mut key = bills.next_fee_key();
+            if step.has(Flag::Amend)
+                && let Some((newest, _)) = bills.stored_under(FEES).last()
+            {
+                key.clone_from(newest);
+            }
+            let fee = bills.fee(step.arguments.count.unwrap_or(GROSS_UNITS));
+            format!("submit put {key} {fee}")
         } else if let Some((key, _)) = self.model.bills.stored_under(FEES).last() {
             format!("submit del {key}")
         } else {
@@ -320,6 +326,7 @@ impl World {
         self.model.bills.may_lack_costs =
             is_unserved || self.model.has_happened(ORDER, Fact::DataRemoved);
         let mut faults = self.model.bills.observe(stored);
+        self.check_cells().await?;
 
         if self.has_order().await? {
             // A vote can remove a private cost without its bill, and a new key may lack its secret.
@@ -327,7 +334,8 @@ impl World {
             let has_happened = |fact| self.model.has_happened(ORDER, fact);
             let may_be_unreadable = is_unserved || disturbances.into_iter().any(has_happened);
 
-            let totals = self.observer.readers[&Company::Bob].totals(ORDER).await?;
+            let mut totals = self.observer.readers[&Company::Bob].totals(ORDER).await?;
+            totals.retain(|(name, _)| !name.starts_with("hours"));
             if totals.len() != 3 + usize::from(self.model.rulebook.has_counts) {
                 faults.push(format!("the order has the totals {totals:?}"));
             }

@@ -7,6 +7,7 @@ mod agreements;
 mod audit;
 mod bills;
 mod breaches;
+mod cells;
 mod closing;
 mod copies;
 mod desk;
