@@ -164,3 +164,34 @@ async fn uncountable(
         )
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn total_per(kind: &str) -> SpaceTotal {
+        let text = format!(
+            "edition = 2
+            spaces.accounts = {{ owner = 'a', totals.t = {{ count = 'moves', per = ['kind'] }} }}
+            spaces.moves.owner = 'a'
+            spaces.moves.fields = {{ to.refers_to = 'accounts', kind = {kind} }}"
+        );
+        let book = Rulebook::parse(&text).unwrap();
+        let mut totals = book.spaces().iter().flat_map(|space| &space.totals);
+        totals.next().unwrap().clone()
+    }
+
+    #[test]
+    fn a_new_rulebook_keeps_the_cells_and_cannot_rename_their_choices() {
+        let old = total_per("{ one_of = ['eur', 'crate'] }");
+        for (kind, is_refused) in [
+            ("{ one_of = ['crate', 'cage', 'eur'] }", false),
+            ("'text'", false),
+            ("{ one_of = ['euro', 'crate'] }", true),
+        ] {
+            let new = total_per(kind);
+            assert_eq!(new.total.key_prefix(), old.total.key_prefix());
+            assert_eq!(stranded_cells(&new, &old).is_some(), is_refused, "{kind}");
+        }
+    }
+}
