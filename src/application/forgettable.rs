@@ -42,6 +42,10 @@ pub trait Forgettable: Sync {
     /// Returns whether the values of `key` are erasable, even if it has none yet.
     fn is_erasable(&self, state: &dyn Reader, key: &[u8]) -> bool;
 
+    /// Returns a number that rises with every erasure after which a waiting write of `key` must not
+    /// succeed, even if `key` has no version yet.
+    fn erasures(&self, state: &dyn Reader, key: &[u8]) -> u64;
+
     /// Returns the salted digests that `operation` would write or propose, whatever their keys.
     fn written(&self, operation: &[u8]) -> Vec<Written>;
 

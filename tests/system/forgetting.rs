@@ -385,7 +385,7 @@ fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
 }
 
 #[test]
-fn a_member_without_uploads_gets_the_value_after_its_transaction() {
+fn nothing_is_signed_for_members_that_cannot_store_the_value_first() {
     let place = &Place::new();
     let _dev = Dev::with_members(place, 1, &["--format", "6"]);
     let rulebook = "edition = 2\n[spaces.people]\nowner = \"member-0\"\nforgettable = true\n";
@@ -398,8 +398,13 @@ fn a_member_without_uploads_gets_the_value_after_its_transaction() {
     let url = older.url();
     let through = ["--genesis", "ledger/genesis.json", "--api", &url];
     let put = ["submit", "put", "people/1", SECRET, "--no-discovery"];
-    place.done(&[&put[..], &through, &OWNER].concat());
-    gives(place, "ledger/member-0", "people/1", SECRET);
+    refused(
+        place,
+        &[&put[..], &through, &OWNER].concat(),
+        "needs_upgrade",
+    );
+    let events = place.done(&["tail", "--from", "0", "--dir", "ledger"]);
+    assert!(!events.contains("people/1"), "{events}");
 }
 
 #[test]

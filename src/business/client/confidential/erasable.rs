@@ -258,8 +258,7 @@ impl Keyring {
             values.extend(envelope.map(|envelope| salted(key.clone(), envelope)));
         }
 
-        let stored = self.client().store_values(&values).await?;
-        Ok(stored.finish().await?)
+        Ok(self.client().store_values(&values).await?)
     }
 
     async fn compare(&self, repeated: &Repeated) -> Result<(), ConfidentialError> {

@@ -18,7 +18,6 @@ use tokio::time::{Instant, timeout};
 
 use super::erasable::Deliveries;
 use super::{ConfidentialError, Keyring};
-use crate::write::forgettable::Stored;
 use crate::write::salting::Salted;
 use crate::write::uploads::encode;
 use crate::{ClientError, ForgettableSpace};
@@ -97,7 +96,7 @@ impl Keyring {
     /// # Errors
     ///
     /// Fails if too few members store them.
-    pub async fn store_prepared(&self, writes: &[PreparedWrite]) -> Result<Stored, ClientError> {
+    pub async fn store_prepared(&self, writes: &[PreparedWrite]) -> Result<(), ClientError> {
         let values = Vec::from_iter(writes.iter().flat_map(|write| write.values.clone()));
         self.client().store_values(&values).await
     }

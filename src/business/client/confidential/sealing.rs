@@ -14,7 +14,7 @@ use consortium_application::kv;
 use consortium_application::map::value_digest;
 use consortium_confidential::{EpochKeys, Sealed};
 use consortium_crypto::{PublicKey, sha256};
-use consortium_engine_client::unstable::{Execution, lock, random_bytes};
+use consortium_engine_client::unstable::{lock, random_bytes};
 use consortium_records::{Code, Condition, FieldSpace, Query, Transaction, sealed_epoch};
 use futures_util::FutureExt;
 
@@ -129,13 +129,9 @@ impl Keyring {
         };
 
         let client = self.client().without_lookups();
-        let stored = client.store_values(deliveries.values()).await?;
-        let outcome = client.submit_salting(write.forgettable, named, sealed.clone(), wait);
-        let outcome = outcome.await;
-        if Execution::of(&outcome).is_some_and(|execution| execution.is_done) {
-            stored.finish().await?;
-        }
-        let submitted = outcome?;
+        client.store_values(deliveries.values()).await?;
+        let submitted = client.submit_salting(write.forgettable, named, sealed.clone(), wait);
+        let submitted = submitted.await?;
         self.note(&submitted);
 
         // These rare steps have large futures.

@@ -122,7 +122,10 @@ fn download_path(key: &[u8], stored: &[u8]) -> Result<String, AskError> {
              forgettable (erasable) value",
         )
     })?;
-    Ok(format!("{}&digest={digest}", path(key)))
+    let key = hex::encode(key);
+    Ok(format!(
+        "/v1/forgettable?key={key}&encoding=hex&digest={digest}"
+    ))
 }
 
 #[crate::compiled_once]
@@ -154,9 +157,4 @@ fn none_if_forgotten(downloaded: Downloaded) -> Result<Option<SaltAndValue>, Ask
         Err(error) if error.has_code(ProblemCode::Forgotten) => Ok(None),
         downloaded => downloaded.map(Some),
     }
-}
-
-/// Returns the route that uploads and downloads the values of `key`.
-pub(crate) fn path(key: &[u8]) -> String {
-    format!("/v1/forgettable?key={}&encoding=hex", hex::encode(key))
 }

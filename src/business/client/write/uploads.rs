@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{ProblemCode, Upload};
+use consortium_api::{Problem, ProblemCode, Upload};
 use consortium_engine_client::unstable::{invalid, lock};
 use consortium_util::Backoff;
 use futures_util::StreamExt;
@@ -28,7 +28,7 @@ use crate::{Api, AskError, Client, ClientError};
 /// the response to the first travels.
 const IN_FLIGHT_MAX: usize = 2;
 /// The pauses between the attempts to upload to one member.
-pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How long an upload still waits for other members once it has enough answers. A member that
 /// misses a value gets it from the others.
 const GRACE: Duration = Duration::from_millis(500);
@@ -41,16 +41,7 @@ pub(crate) struct Queue {
 
 struct Waiting {
     encoded: Vec<u8>,
-    reply: oneshot::Sender<Result<Holders, ClientError>>,
-}
-
-/// The members that have stored an upload.
-#[derive(Clone, Default)]
-pub(super) struct Holders {
-    /// How many more members must store it.
-    pub(super) missing: usize,
-    /// The members of release 0.6.0, which take a value only after its transaction.
-    pub(super) older: Vec<Api>,
+    reply: oneshot::Sender<Result<(), ClientError>>,
 }
 
 impl Queue {
@@ -79,11 +70,8 @@ impl Queue {
     }
 }
 
-/// Uploads `values`, and returns the holders of each.
-pub(super) async fn upload(
-    client: &Client,
-    values: &[Salted],
-) -> Result<Vec<Holders>, ClientError> {
+/// Uploads `values` to enough members.
+pub(super) async fn upload(client: &Client, values: &[Salted]) -> Result<(), ClientError> {
     let mut all = Vec::new();
     let mut replies = Vec::new();
     for salted in values {
@@ -101,7 +89,7 @@ pub(super) async fn upload(
 
     let limit = client.shared.options.limit;
     match timeout(limit + GRACE, try_join_all(replies)).await {
-        Ok(holders) => holders,
+        Ok(stored) => stored.map(drop),
         Err(_) => Err(client.failed(AskError::Silent)),
     }
 }
@@ -148,20 +136,17 @@ async fn send_waiting(client: Client) {
 }
 
 /// Sends `body` to all listed members, until f + 1 of them have stored it, or all if fewer are
-/// listed. If that needs members of release 0.6.0, it is enough that they have answered.
-async fn store(client: &Client, body: Bytes) -> Result<Holders, AskError> {
+/// listed.
+async fn store(client: &Client, body: Bytes) -> Result<(), AskError> {
     let apis = client.shared.link().transport.doors().to_vec();
     if apis.is_empty() {
         let reason = "erasable values need a transport with the HTTP addresses of the members";
         return Err(AskError::Broken(reason.into()));
     }
 
-    let mut holders = Holders {
-        missing: apis.len().min(client.shared.rules.faults() + 1),
-        older: Vec::new(),
-    };
+    let mut missing = apis.len().min(client.shared.rules.faults() + 1);
     let path = format!("/v1/forgettable?signer={}", client.public());
-    let mut deadline = Instant::now() + client.shared.options.limit;
+    let deadline = Instant::now() + client.shared.options.limit;
     let attempt = move |api, pause, backoff| {
         let path = path.clone();
         post_after(pause, api, backoff, path, body.clone(), deadline)
@@ -170,13 +155,12 @@ async fn store(client: &Client, body: Bytes) -> Result<Holders, AskError> {
     let mut attempts = FuturesUnordered::from_iter(apis.into_iter().map(first));
 
     let mut last = AskError::Silent;
-    while holders.missing > 0
-        && holders.missing <= attempts.len() + holders.older.len()
+    while (1..=attempts.len()).contains(&missing)
         && let Ok(Some((api, mut backoff, result))) = timeout_at(deadline, attempts.next()).await
     {
         match result {
-            Ok(()) => holders.missing -= 1,
-            Err(error) if error.has_code(ProblemCode::UnknownMethod) => holders.older.push(api),
+            Ok(()) => missing -= 1,
+            Err(error) if error.has_code(ProblemCode::UnknownMethod) => last = needs_upgrade(),
             Err(error) => {
                 if !error.is_rejection() && !error.is_access_denied() {
                     attempts.push(attempt(api, backoff.next_delay(), backoff));
@@ -184,17 +168,23 @@ async fn store(client: &Client, body: Bytes) -> Result<Holders, AskError> {
                 last = error;
             }
         }
-        if holders.missing <= holders.older.len() {
-            deadline = deadline.min(Instant::now() + GRACE);
-        }
     }
 
-    if holders.missing > holders.older.len() {
+    if missing > 0 {
         return Err(last);
     }
     // Cancelling the other requests would close their connections.
     tokio::spawn(timeout(GRACE, attempts.count()));
-    Ok(holders)
+    Ok(())
+}
+
+/// Returns the error for members that take a value only after its transaction, so that a crash of
+/// the writer would lose it.
+fn needs_upgrade() -> AskError {
+    let message = "too few members can store an erasable value before its transaction, so nothing \
+                   was signed";
+    let help = "Upgrade the members that still run release 0.6.0.";
+    AskError::Problem(Problem::new(422, ProblemCode::NeedsUpgrade, message, help))
 }
 
 /// Makes one attempt after `pause`, and hands back what the next one needs.

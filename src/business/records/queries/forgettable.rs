@@ -4,7 +4,7 @@ use consortium_application::Reader;
 use consortium_application::forgettable::{self, Forgettable, ProposedValue, Written};
 use consortium_crypto::Digest;
 
-use super::wanted::{Prefixes, StandIns, forgettable_space, has_released, is_released};
+use super::wanted::{Prefixes, StandIns, erasures, forgettable_space, has_released, is_released};
 use super::{catalog, envelopes, written};
 
 /// The forgettable spaces of `records`, as a member sees them.
@@ -27,6 +27,10 @@ impl Forgettable for ForgettableSpaces {
 
     fn is_erasable(&self, state: &dyn Reader, key: &[u8]) -> bool {
         forgettable_space(state, key).is_some()
+    }
+
+    fn erasures(&self, state: &dyn Reader, key: &[u8]) -> u64 {
+        erasures(state, key)
     }
 
     fn written(&self, operation: &[u8]) -> Vec<Written> {

@@ -18,8 +18,10 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::closed::Source;
 use crate::encoding::closing::{Closing, Erasure, Phase, marker};
+use crate::encoding::erasure_counts::erasure_count_key;
 use crate::encoding::forgettable::digest_in;
 use crate::encoding::operation::Operation;
+use crate::encoding::private_fields::record_of_part;
 use crate::encoding::rows::{self, CLOSING, ENTRY, ERASED, ERASURE, Head, SPACE, Version};
 use crate::encoding::size_class::SizeClass;
 use crate::encoding::space::Space;
@@ -107,6 +109,18 @@ pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [
         length = shared + 1;
     }
     None
+}
+
+/// Returns a number that rises with each erasure of `key`, or of the record of which it is a part.
+pub(super) fn erasures(reader: &dyn Reader, key: &[u8]) -> u64 {
+    let count_key = erasure_count_key(record_of_part(key).unwrap_or(key));
+    let count = read_body(reader, &rows::row(ENTRY, &count_key));
+    let count = count.and_then(|body| Head::from_body(&body).ok());
+    let count = count.map_or(0, |head| head.version.number);
+
+    // Older ledgers keep no counts.
+    let forgotten = StandIns::of(reader, key).map_or(0, |versions| versions.head.forgotten);
+    count.saturating_add(forgotten)
 }
 
 /// Returns whether `key` lies under a closed prefix that the members have begun to drop. A member

@@ -36,6 +36,10 @@ impl Forgettable for NothingWanted {
         false
     }
 
+    fn erasures(&self, _: &dyn Reader, _: &[u8]) -> u64 {
+        0
+    }
+
     fn written(&self, _: &[u8]) -> Vec<Written> {
         Vec::new()
     }

@@ -13,6 +13,7 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
@@ -22,6 +23,10 @@ use consortium_datadir::forgettable::uploads::{UPLOADS_FOLDER, UploadFiles};
 use super::frame::Claim;
 use super::holdings::{Found, Holdings};
 use super::waiting::{Upload, Uploader, Waiting, charge_bytes};
+
+/// A file's number has the height of its arrival above this many bits, so that an upload expires on
+/// a quiet ledger too, however often its member restarts.
+const COUNTER_BITS: u32 = 16;
 
 /// The uploads of a member.
 pub(super) struct Uploads {
@@ -75,11 +80,13 @@ impl Holdings {
                 continue;
             };
 
-            // It may have been claimed, so neither a rejection nor an erasure may end it.
+            // It may have been claimed, so neither a rejection nor an erasure may end it early.
             let upload = Upload {
                 number,
                 key: Bytes::copy_from_slice(&salted.key),
                 forgotten: u64::MAX,
+                erasures: self.wanted.erasures(&*self.state(), &salted.key),
+                height: Some(number >> COUNTER_BITS),
                 uploader: Uploader::Earlier,
                 charge_bytes: charge_bytes(&salted),
                 signer: None,
@@ -102,6 +109,11 @@ impl Holdings {
         signer: Option<PublicKey>,
         values: &[Salted],
     ) -> io::Result<Option<Vec<Found<()>>>> {
+        let first_number = self.state().height() << COUNTER_BITS;
+        self.uploads
+            .next_number
+            .fetch_max(first_number, Ordering::Relaxed);
+
         let mut results = Vec::new();
         let mut new = Vec::new();
         for salted in values {
@@ -152,6 +164,14 @@ impl Holdings {
             return Ok(Found::TooLong);
         }
         Ok(found)
+    }
+
+    /// Lets the uploads age by the time for which the ledger has `worked`.
+    pub(super) fn age_uploads(&self, worked: Duration) {
+        let state = self.state();
+        let mut waiting = self.uploads.waiting();
+        waiting.advance(worked, state.height());
+        waiting.review(state.height(), |key| self.wanted.erasures(&*state, key));
     }
 
     /// Settles one upload that the state may want or that has ended. Returns false if none is due.
@@ -225,6 +245,8 @@ impl Holdings {
                 // A slice would keep the whole request in memory.
                 key: Bytes::copy_from_slice(&salted.key),
                 forgotten: stand_ins.map_or(0, |stand_ins| stand_ins.forgotten()),
+                erasures: self.wanted.erasures(&*state, &salted.key),
+                height: None,
                 uploader: uploader.clone(),
                 charge_bytes: charge_bytes(salted),
                 signer,

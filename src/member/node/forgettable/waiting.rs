@@ -1,17 +1,24 @@
 //! Decides how long a member keeps an upload, which is a value that waits for its transaction.
 //!
 //! A member that vouches for an upload promises to have it when the transaction executes. Nobody
-//! can read it before. It ends when its transaction executes or is rejected, when its key is erased
-//! before any transaction has claimed it, or after [`LIFETIME`]. That time passes only while the
-//! ledger orders transactions, because an admitted one may wait through an outage of any length.
+//! can read it before. It ends when its transaction executes or is rejected, or when its key is
+//! erased before any transaction has claimed it.
+//!
+//! After [`LIFETIME`], an upload is *overdue*. That time passes only while the ledger orders
+//! transactions, because an admitted one may wait through an outage of any length. A faulty member
+//! may still hold the transaction back and order it later, so an overdue upload ends only when that
+//! can no longer succeed: after [`EXPIRY_BLOCKS`], or after an erasure of its record.
+//!
 //! This file does no I/O, which is left to `uploads`.
 //!
 //! Invariants:
 //! - Only a transaction of the signer that the uploaders have named ends an upload early, so nobody
 //!   else can make the members drop it. Tested by `only_its_own_transaction_ends_an_upload_early`.
+//! - An upload outlasts every transaction that a correct client has signed for it. Tested by
+//!   `an_upload_outlasts_a_transaction_that_is_held_back`.
 //! - The uploads of one uploader never exceed its share. Enforced by `reserve`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,8 +30,12 @@ use super::frame::Claim;
 
 /// How long a transaction can claim an upload. A client sends it within its timeout.
 const CLAIMABLE_FOR: Duration = Duration::from_mins(10);
-/// How long an upload is kept. The last claim has five minutes of a working ledger to execute.
+/// How long an upload is kept at least. The last claim has five minutes of a working ledger to execute.
 const LIFETIME: Duration = Duration::from_mins(15);
+/// How many blocks an overdue upload stays. Clients sign for at most 6,000 blocks by default.
+const EXPIRY_BLOCKS: u64 = 10_000;
+/// How many overdue uploads are looked at together.
+const REVIEWED_MAX: usize = 256;
 /// The share of a company or a credential. It holds the values of the largest transaction twice.
 const CALLER_BYTES_MAX: u64 = 256 << 20;
 /// The share of a peer, which passes on the values of several callers. One of them cannot fill it.
@@ -50,6 +61,11 @@ pub(super) struct Upload {
     pub(super) key: Bytes,
     /// The highest erased version that its key had when it arrived.
     pub(super) forgotten: u64,
+    /// The count of its record's erasures when it arrived.
+    pub(super) erasures: u64,
+    /// The height from which its blocks count. It is set when the upload becomes overdue, unless a
+    /// restart has made that moment unknown.
+    pub(super) height: Option<u64>,
     pub(super) uploader: Uploader,
     pub(super) charge_bytes: u64,
     /// The key that will sign its transaction, or `None` if it may have several transactions.
@@ -71,6 +87,8 @@ pub(super) struct Waiting {
     entries: BTreeMap<Digest, Entry>,
     by_key: BTreeSet<(Bytes, Digest)>,
     by_age: BTreeSet<(Duration, Digest)>,
+    /// The overdue uploads with the numbers of their files, in the order of their next review.
+    overdue: VecDeque<(Digest, u64)>,
     /// The uploads that the state may want by now, or that have ended.
     due: BTreeSet<Digest>,
     charged_bytes: BTreeMap<Uploader, u64>,
@@ -187,23 +205,48 @@ impl Waiting {
         }
     }
 
-    /// Lets the time pass for which the ledger has `worked`, and ends the uploads that are too old.
-    pub(super) fn advance(&mut self, worked: Duration) {
+    /// Lets the time pass for which the ledger has `worked`, which is now at `height`.
+    pub(super) fn advance(&mut self, worked: Duration, height: u64) {
         self.now += worked;
         while let Some((arrived, digest)) = self.by_age.first().copied()
             && self.now - arrived >= LIFETIME
         {
             self.by_age.pop_first();
-            if let Some(entry) = self.entries.get_mut(&digest) {
+            if let Some(Entry { upload, .. }) = self.entries.get_mut(&digest) {
+                upload.height.get_or_insert(height);
+                self.overdue.push_back((digest, upload.number));
+            }
+        }
+    }
+
+    /// Ends some overdue uploads whose transactions cannot succeed at `height`. `erasures_of`
+    /// returns the present count for a key.
+    pub(super) fn review(&mut self, height: u64, erasures_of: impl Fn(&[u8]) -> u64) {
+        let count = self.overdue.len().min(REVIEWED_MAX);
+        for (digest, number) in Vec::from_iter(self.overdue.drain(..count)) {
+            let entry = self.entries.get_mut(&digest);
+            let Some(entry) = entry.filter(|entry| entry.upload.number == number) else {
+                continue;
+            };
+
+            let upload = &entry.upload;
+            let has_expired =
+                height.saturating_sub(upload.height.unwrap_or(height)) > EXPIRY_BLOCKS;
+            if has_expired || erasures_of(&upload.key) > upload.erasures {
                 entry.has_ended = true;
                 self.due.insert(digest);
+            } else {
+                self.overdue.push_back((digest, number));
             }
         }
     }
 
     /// Ends all uploads.
     pub(super) fn end_all(&mut self) {
-        self.advance(LIFETIME);
+        for (digest, entry) in &mut self.entries {
+            entry.has_ended = true;
+            self.due.insert(*digest);
+        }
     }
 
     /// Returns an upload that must be looked at.
@@ -256,6 +299,8 @@ mod tests {
             number: 1,
             key: "p/a".into(),
             forgotten: 0,
+            erasures: 0,
+            height: None,
             uploader,
             charge_bytes: BLOCK_BYTES,
             signer: Some(signer),
@@ -317,22 +362,29 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_outlasts_its_last_claim_and_then_expires() {
-        let mut waiting = uploaded();
-        waiting.advance(CLAIMABLE_FOR);
-        assert!(waiting.promise(&claim(ALICE, 1)));
+    fn an_upload_outlasts_a_transaction_that_is_held_back() {
+        for (height, erasures, has_ended) in [
+            (7 + EXPIRY_BLOCKS, 0, false),
+            (8 + EXPIRY_BLOCKS, 0, true),
+            (8, 1, true),
+        ] {
+            let mut waiting = uploaded();
+            waiting.advance(CLAIMABLE_FOR, 1);
+            assert!(waiting.promise(&claim(ALICE, 1)));
 
-        waiting.advance(Duration::from_secs(1));
-        assert!(!waiting.promise(&claim(ALICE, 1)));
-        assert!(!waiting.has_ended(&VALUE));
+            waiting.advance(Duration::from_secs(1), 2);
+            assert!(!waiting.promise(&claim(ALICE, 1)));
+            waiting.review(height, |_| erasures);
+            assert!(!waiting.has_ended(&VALUE));
 
-        waiting.advance(LIFETIME - CLAIMABLE_FOR);
-        assert!(waiting.has_ended(&VALUE));
-        upload(&mut waiting, ALICE);
-        assert!(
-            waiting.promise(&claim(ALICE, 2)),
-            "a new upload starts again"
-        );
+            waiting.advance(LIFETIME, 7);
+            waiting.review(7, |_| 0);
+            waiting.review(height, |_| erasures);
+            assert_eq!(waiting.has_ended(&VALUE), has_ended, "{height} {erasures}");
+
+            upload(&mut waiting, ALICE);
+            assert!(waiting.promise(&claim(ALICE, 2)), "it starts again");
+        }
     }
 
     #[test]

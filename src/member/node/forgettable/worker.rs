@@ -277,7 +277,7 @@ impl Running {
             && status.halted().is_none()
             && status.symptoms().waiting_for(now) < WORKING_WAIT_MAX
         {
-            holdings.uploads.waiting().advance(REVIEW_EVERY);
+            holdings.age_uploads(REVIEW_EVERY);
         }
 
         let overdue = self.fetcher.overdue();

@@ -5,10 +5,10 @@
 //! which makes an upload to one member enough. The answers need no signatures, because they arrive
 //! over authenticated links and convince only the member that has asked.
 //!
-//! Like the rest of admission, this does not apply to another member's batch. A faulty member can
-//! therefore order a digest without a value, if the client has signed it without uploading to a
-//! correct member, or if it holds back a timed-out write until the uploads have expired. Reading
-//! such a version fails, and the members warn of it.
+//! Like the rest of admission, this does not apply to another member's batch. A correct client does
+//! not depend on it, because it signs only after f + 1 members hold the value, and they keep that
+//! until the transaction has expired. A faulty client with a faulty member can write a digest
+//! without a value. Only reads of that version fail, and the members warn of it.
 //!
 //! Invariants:
 //! - A member says that a value is missing only after n − f members have said that they lack it.

@@ -13,7 +13,7 @@ use consortium_engine_client::unstable::{Attempt, in_doubt};
 use consortium_records::{Condition, FieldSet, Operation, Transaction, digest_in, with_size_class};
 
 use super::compare::{GUESSES_MAX, Guesses};
-use crate::write::salting::{Salting, space_of, unmatched_key};
+use crate::write::salting::{Salted, Salting, space_of, unmatched_key};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// The most chains whose salts are tried. A keystore can have one id for many unrelated ledgers.
@@ -79,8 +79,13 @@ impl Client {
 
         let chains = self.chains_of(named).await?;
         for difference in differences {
-            if !self.derives(&chains, named.1, &difference)? {
-                self.compare_stored(first, &difference).await?;
+            let is_written = !difference.is_condition && first.outcome.is_some();
+            match self.derived(&chains, named.1, &difference)? {
+                Some(salted) if is_written && !first.has_failed() => {
+                    self.store_if_lacking(salted).await?;
+                }
+                Some(_) => {}
+                None => self.compare_stored(first, &difference).await?,
             }
         }
         Ok(())
@@ -139,13 +144,14 @@ impl Client {
         Ok(chains)
     }
 
-    /// Returns whether this key derives the first attempt's digest on one of `chains`.
-    fn derives(
+    /// Returns the value with its salt, if this key derives the first attempt's digest on one of
+    /// `chains`.
+    fn derived(
         &self,
         chains: &[Digest],
         id: &str,
         difference: &Difference<'_>,
-    ) -> Result<bool, ClientError> {
+    ) -> Result<Option<Salted>, ClientError> {
         let key = if difference.is_condition {
             &unmatched_key(&difference.key)
         } else {
@@ -155,10 +161,10 @@ impl Client {
         for chain in chains {
             let salted = self.salt_on(chain, difference.space, Some(id), key, &difference.value)?;
             if salted.stand_in == difference.stand_in {
-                return Ok(true);
+                return Ok(Some(salted));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Fails unless the value behind the first attempt's digest can be the retry's value.

@@ -378,16 +378,13 @@ impl<'a> Sender<'a> {
         }
 
         // Each attempt uploads again, because an upload expires if its transaction does not arrive.
-        let stored = self.keyring.store_prepared(&group.writes).await?;
+        self.keyring.store_prepared(&group.writes).await?;
         let results = tokio::select! {
             results = self.keyring.submit_prepared(&group.transactions) => results,
-            settled = self.until_settled(&names), if stored.is_complete() => {
+            settled = self.until_settled(&names) => {
                 return settled.map(|()| Some(Next::Nothing));
             }
         };
-        if results.iter().any(Result::is_ok) {
-            stored.finish().await?;
-        }
 
         let mut next = None;
         let mut is_refused = false;
