@@ -226,7 +226,7 @@ async fn two_desks_agree(world: &World, first: &Desk<'_>, erp: &Caller, round: u
 }
 
 #[tokio::test]
-async fn a_second_desk_does_not_deny_a_proposal_whose_default_has_changed() {
+async fn a_second_desk_returns_the_agreement_of_a_proposal_whose_default_has_changed() {
     let rulebook = "
 edition = 2
 [spaces.notes]
@@ -249,6 +249,6 @@ fields = { text = 'text', days = { type = 'integer', default = 30 } }
     world.run("bob", "rulebook approve rulebook.toml --as bob");
 
     let repeated = there.propose("bob", &note).await;
-    assert_eq!(problem(repeated), "outcome_unknown");
+    assert_eq!(repeated, Ok(proposed.clone()));
     assert_eq!(here.propose("bob", &note).await, Ok(proposed));
 }

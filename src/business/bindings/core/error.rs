@@ -75,6 +75,14 @@ impl Error {
     }
 
     fn of_problem(problem: Problem) -> Self {
+        // A refusal would tell the caller of a retry that its earlier attempt has failed too.
+        if matches!(
+            problem.code,
+            ProblemCode::Bootstrapping | ProblemCode::NotReady | ProblemCode::TooManyConnections
+        ) {
+            return Self::new("unreachable", "unreachable", &problem.message);
+        }
+
         let mut code = problem.code.to_string();
         if problem.code == ProblemCode::TlsFailed {
             code = "tls".into();

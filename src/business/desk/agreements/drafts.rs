@@ -2,14 +2,15 @@
 //!
 //! If a request reaches two desks, each has a draft of it. Both have the request's id on the
 //! ledger, and move to the same next id only after the ledger has rejected one. At most one of them
-//! therefore takes effect while the ledger remembers that id, and the other is closed before then.
+//! therefore takes effect, and the other is closed.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
-use consortium_records::{Operation, Update, Who};
+use consortium_records::{Operation, Proposal, Update, Who};
 use tokio::time::sleep;
 
 use super::case::{Draft, Stage, may_approve};
@@ -21,13 +22,13 @@ use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 use crate::store::Shelf;
-use crate::writes::journal::{Failure, Ticket, outcome_unknown};
+use crate::writes::journal::{Attempt, Failure, Ticket, outcome_unknown};
 use crate::writes::plan::{Plan, encode, proposal_of, proposed_terms};
 
 const LIFETIME_DEFAULT_S: u32 = 7 * 86_400;
 /// The most drafts of one person or token that wait for approval.
 const DRAFTS_MAX: usize = 256;
-/// This gives many chances within the 24 hours for which the ledger remembers an id.
+/// This gives many chances within the 24 hours for which older formats remember an id.
 const SETTLING_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Desk {
@@ -55,7 +56,7 @@ impl Desk {
         };
 
         let id = ticket.draft_id();
-        let proposed = self.once(ticket, async |attempt| {
+        let first_time = async |attempt: Attempt| {
             let _turn = self.lock_case(&id).await;
             if let Some(draft) = self.draft(&id)? {
                 return self.submit_draft(caller, draft, &book).await;
@@ -68,7 +69,7 @@ impl Desk {
             self.heed(trial.await, attempt).await?;
 
             // The approvers must see the figures that will be signed.
-            let terms = self.with_filled(terms, &book).await?;
+            let terms = self.with_filled(terms.clone(), &book).await?;
             let operation = encode_proposal(&request, terms.clone(), &self.company)?;
 
             let mut draft = Draft {
@@ -87,6 +88,28 @@ impl Desk {
             };
             Box::pin(self.watch_erasable(&mut draft, &book)).await?;
             self.submit_draft(caller, draft, &book).await
+        };
+
+        let proposed = self.once(ticket, async |attempt| {
+            let failure = match Box::pin(first_time(attempt)).await {
+                Ok(decided) => return Ok(decided),
+                Err(failure) => failure,
+            };
+            if !matches!(
+                failure.problem().code,
+                Code::OutcomeUnknown | Code::KeyReused
+            ) {
+                return Err(failure);
+            }
+
+            // Another desk may have sent this request with other defaults or figures.
+            let stated = proposal_for(&request, terms.clone(), &self.company)?;
+            let people = people_of(slice::from_ref(caller));
+            let earlier = self.earlier_agreement(&stated, &people, attempt.id, &book);
+            match Box::pin(earlier).await? {
+                Some(agreement) => Ok(decided(agreement, State::Open, 0)),
+                None => Err(failure),
+            }
         });
         Ok(proposed.await?)
     }
@@ -314,6 +337,10 @@ impl Desk {
 
 /// Returns the operation that proposes `terms`. Without parties, it names our `own` company.
 fn encode_proposal(request: &api::Proposal, terms: Update, own: &str) -> Result<Bytes, Problem> {
+    encode(&Operation::Propose(proposal_for(request, terms, own)?))
+}
+
+fn proposal_for(request: &api::Proposal, terms: Update, own: &str) -> Result<Proposal, Problem> {
     let mut parties = request.parties.clone();
     if parties.is_empty() {
         parties.insert(Who::Member(own.into()));
@@ -325,5 +352,5 @@ fn encode_proposal(request: &api::Proposal, terms: Update, own: &str) -> Result<
         let titled = proposal.with_title(title);
         proposal = titled.map_err(|error| Code::Invalid.because(error))?;
     }
-    encode(&Operation::Propose(proposal))
+    Ok(proposal)
 }

@@ -46,19 +46,31 @@ impl Desk {
         book: &Book,
     ) -> Result<Digest, Failure> {
         let plain = proposed_terms(proposal);
-        let terms = signed_by(plain.clone(), people)?;
-        let mut named = proposal_of(terms, proposal.parties.clone(), proposal.seconds);
-        if let Some(title) = proposal.title() {
-            named = named.with_title(title).map_err(Problem::internal)?;
-        }
-
-        let write = self.entries.propose(named);
+        let write = self.entries.propose(proposed_by(proposal, people)?);
         let Some(submitted) = self.send(write, id, &plain, book).await?.submitted else {
             // An earlier attempt has succeeded, and the members have pruned its result.
             return Err(outcome_unknown().into());
         };
         let result = result_of(&submitted, &plain, book)?;
         Ok(result.parse().map_err(Problem::internal)?)
+    }
+
+    /// Returns the agreement that `proposal` has opened with `id` at any desk, if it provably has.
+    pub(crate) async fn earlier_agreement(
+        &self,
+        proposal: &Proposal,
+        people: &str,
+        id: Digest,
+        book: &Book,
+    ) -> Result<Option<Digest>, Failure> {
+        let plain = proposed_terms(proposal);
+        let operation = encode(&Operation::Propose(proposed_by(proposal, people)?))?;
+        let id = id.to_string();
+        let earlier = self.entries.earlier_result(&operation, &id).await;
+        let Some(submitted) = earlier.map_err(|error| failure_of(error, &plain, book))? else {
+            return Ok(None);
+        };
+        Ok(result_of(&submitted, &plain, book)?.parse().ok())
     }
 
     /// Hands `write` to the client, which sends it together with the others that are waiting.
@@ -116,6 +128,16 @@ impl Desk {
         let submitted = self.client.reject(id).await?;
         result_of(&submitted, &Update::default(), book)?;
         Ok(())
+    }
+}
+
+/// Returns `proposal` with the names of the `people` who make it.
+fn proposed_by(proposal: &Proposal, people: &str) -> Result<Proposal, Problem> {
+    let terms = signed_by(proposed_terms(proposal), people)?;
+    let named = proposal_of(terms, proposal.parties.clone(), proposal.seconds);
+    match proposal.title() {
+        Some(title) => named.with_title(title).map_err(Problem::internal),
+        None => Ok(named),
     }
 }
 

@@ -138,6 +138,30 @@ impl Entries {
         })
     }
 
+    /// Returns the result of the plain operation `request` if it provably is the write that has
+    /// succeeded with `id`, whatever was filled in then. It executes nothing.
+    ///
+    /// # Errors
+    /// Fails if the members do not answer.
+    #[crate::compiled_once]
+    pub async fn earlier_result(
+        &self,
+        request: &Bytes,
+        id: &str,
+    ) -> Result<Option<Submitted>, Error> {
+        let keystore = self.writer()?.keystore()?;
+        let (round, trace) = self.last_round((&keystore, id)).await?;
+        if trace.fate() != Fate::Executed {
+            return Ok(None);
+        }
+
+        let compared = self.compare(request, (&keystore, id), round, trace).await?;
+        let (Likeness::Same, Trace::Found(attempt)) = (compared.likeness, compared.trace) else {
+            return Ok(None);
+        };
+        Ok(attempt.outcome.and_then(Result::ok))
+    }
+
     /// Returns whether a write with this `id` may have been signed.
     ///
     /// # Errors
