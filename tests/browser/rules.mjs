@@ -18,7 +18,7 @@ import { PartialRecord } from "../../src/business/verifier/rules/values.js";
 const ROOT = new URL("../..", import.meta.url);
 const read = (path) => readFileSync(new URL(path, ROOT), "utf8");
 const toml = createRequire(new URL("target/servers/lint/", ROOT))("smol-toml");
-const ZONES = read("src/business/rulebook/read/time_zones.txt");
+const ZONES = read("src/business/verifier/rules/unpinned-zones.txt");
 const seconds = (time) => Date.parse(time) / 1000;
 const json = JSON.stringify;
 const cases = [];

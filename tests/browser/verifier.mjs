@@ -24,7 +24,7 @@ import { Browser } from "./driver.mjs";
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const toml = createRequire(join(ROOT, "target/servers/lint/"))("smol-toml");
 const source = (name) => readFileSync(join(ROOT, name), "utf8");
-const TOOLS = { parseToml: toml.parse, zones: source("src/business/rulebook/read/time_zones.txt") };
+const TOOLS = { parseToml: toml.parse, zones: source("src/business/verifier/rules/unpinned-zones.txt") };
 
 const GENESIS = "ledger/genesis.json";
 const CHECKED = /Checked in your browser/;

@@ -32,6 +32,7 @@ impl Duties for RecordsServices {
             ("needs_upgrade", upgrade_warnings::warnings(member, books)),
             ("conversion", upgrade_warnings::conversion(member)),
             ("rulebook", rulebook_warnings::warnings(member)),
+            ("rulebook", rulebook_warnings::outdated(member, books)),
             (
                 "totals",
                 rulebook_warnings::incomplete_totals(member, books),

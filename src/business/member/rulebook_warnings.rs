@@ -1,8 +1,11 @@
-//! Warns of rulebooks that wait for its answer, will soon expire, or have unfinished totals.
+//! Warns of rulebooks that wait for its answer, will soon expire, have unfinished totals, or should
+//! be approved again.
 
+use consortium_blocks::Feature;
 use consortium_node::services::Member;
-use consortium_records::unstable::INCOMPLETE_TOTALS;
-use consortium_records::{Query, Range, RecordsReader};
+use consortium_records::unstable::{Admission, DECLARATIONS, INCOMPLETE_TOTALS};
+use consortium_records::{Query, RULEBOOK, Range, RecordsReader};
+use consortium_rulebook::{NamedZone, Rulebook};
 
 use crate::closed::own_name;
 use crate::queries::newest_answer;
@@ -59,4 +62,52 @@ pub(super) fn incomplete_totals(member: Member<'_>, books: &ServedBooks) -> Vec<
                    now, repeat this for the rulebook in effect: consortium rulebook propose FILE \
                    --dir MEMBER_DIR";
     vec![warning.to_owned()]
+}
+
+/// Warns if approving the same file again would correct its time zone or protect its records.
+pub(super) fn outdated(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
+    const AGAIN: &str = "Have the companies approve the same file again: consortium rulebook \
+                         propose FILE --dir MEMBER_DIR";
+
+    let value_of = |key: &'static str| {
+        let mut answer = newest_answer(member, books, &Query::Get(key.into(), None))?;
+        answer.entries.pop()?.version?.value
+    };
+    let (Some(text), Some(terms)) = (value_of(RULEBOOK), value_of(DECLARATIONS)) else {
+        return Vec::new();
+    };
+    let text = String::from_utf8_lossy(&text);
+
+    let mut admission = Admission::default();
+    let rules = member.register().1.rules_in_effect();
+    let lacks_protections = rules.has(Feature::ProtectedRecords)
+        && admission.add(DECLARATIONS.as_bytes(), &terms).is_ok()
+        && admission
+            .in_effect()
+            .is_some_and(|terms| !terms.has_protections());
+
+    let mut warnings = Vec::new();
+    if lacks_protections && Rulebook::parse(&text).is_ok_and(|book| book.needs_protections()) {
+        warnings.push(format!(
+            "the rulebook was approved before format 7, so a record that others refer to can \
+             still be deleted, and no document can be erased. {AGAIN}"
+        ));
+    }
+
+    if let Some(zone) = NamedZone::of_text(&text)
+        && zone.has_newer_rule()
+        && let Some(date) = zone.first_difference(member.tip().timestamp_us)
+    {
+        let first = if rules.has(Feature::PinnedRulebooks) {
+            ""
+        } else {
+            "Upgrade the ledger first. "
+        };
+        warnings.push(format!(
+            "the law of the time zone {} has changed since the rulebook was approved, so from \
+             {date} its days begin at another hour than on the local clocks. {first}{AGAIN}",
+            zone.name
+        ));
+    }
+    warnings
 }

@@ -9,7 +9,9 @@ pub use super::encoding::declarations::{
 };
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
 pub use super::encoding::guards::guarded_acceptance;
+pub use super::encoding::protections::{DeclaredGroup, Protection};
 pub use super::encoding::reader_operations::successor_name;
+pub use super::encoding::references::Reference;
 pub use super::encoding::rejection::{Cause, Rejection};
 pub use super::encoding::totals::{
     INCOMPLETE_TOTALS, Measure, TOTALS, TOTALS_MAX, Total, ZERO_TOTAL, incomplete_key_of,

@@ -11,6 +11,7 @@ use crate::field::{Field, Kind};
 use crate::private::PrivateRule;
 use crate::read::{self, Values};
 use crate::space::Space;
+use crate::zones::NamedZone;
 
 /// The maximum size of a rulebook's text.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -43,6 +44,7 @@ pub struct Rulebook {
     pub(crate) edition: Edition,
     pub(crate) title: Option<String>,
     pub(crate) time_zone: Option<String>,
+    pub(crate) named_zone: Option<NamedZone>,
     pub(crate) members: BTreeSet<String>,
     pub(crate) has_partners: bool,
     pub(crate) labels: BTreeMap<String, String>,
@@ -53,7 +55,7 @@ pub struct Rulebook {
 
 impl Rulebook {
     /// Reads and compiles the text of a rulebook. A byte order mark and the kind of line ending
-    /// make no difference.
+    /// make no difference. Pass a file through [`pinned`](crate::pinned), unless it is stored.
     ///
     /// # Errors
     ///
@@ -67,7 +69,8 @@ impl Rulebook {
         self.edition
     }
 
-    /// Returns what members and clients check each value against, from edition 2.
+    /// Returns what members and clients check each value against, from edition 2. A proposal
+    /// needs [`Rulebook::declarations_for`].
     pub fn declarations(&self) -> Option<Declarations> {
         if self.edition == Edition::First {
             return None;
@@ -104,6 +107,11 @@ impl Rulebook {
     /// Returns the time zone of the dates, as the file names it. The default is UTC.
     pub fn time_zone(&self) -> Option<&str> {
         self.time_zone.as_deref()
+    }
+
+    /// Returns the time zone with its rule, if the file gives a name and not the rule itself.
+    pub fn named_zone(&self) -> Option<&NamedZone> {
+        self.named_zone.as_ref()
     }
 
     /// Returns the companies that the file names as an owner, writer or reader, in `members` or in

@@ -23,6 +23,22 @@ impl Space {
         Some(format!("{first_owner}/_documents/{}/", self.name))
     }
 
+    /// Returns whether the owner can erase the pieces of this space's documents. Members cannot
+    /// tell which field a piece belongs to, so every document must be declared as erasable.
+    pub fn has_erasable_documents(&self) -> bool {
+        let is_forgettable = self.settings.is_forgettable;
+        self.documents_prefix().is_some()
+            && (is_forgettable || !self.fields.iter().any(has_lasting_document))
+    }
+
+    /// Returns whether a public document is declared as erasable, which needs format 7.
+    pub fn declares_erasable_content(&self) -> bool {
+        self.fields.iter().any(|field| {
+            let columns = columns_of(field);
+            field.has_erasable_content || columns.iter().any(|column| column.has_erasable_content)
+        })
+    }
+
     /// Returns the terms of the space at [`Space::documents_prefix`].
     pub fn documents_terms(&self) -> Option<SpaceTerms> {
         let settings = Rules {
@@ -50,6 +66,19 @@ fn has_document(field: &Field) -> bool {
     has_kind(field, &|kind| *kind == Kind::Document)
 }
 
+fn has_lasting_document(field: &Field) -> bool {
+    let is_lasting = field.kind == Kind::Document && !field.has_erasable_content;
+    !field.is_erasable && (is_lasting || columns_of(field).iter().any(has_lasting_document))
+}
+
+fn columns_of(field: &Field) -> &[Field] {
+    if let Kind::Lines(columns) = &field.kind {
+        columns
+    } else {
+        &[]
+    }
+}
+
 /// Returns the index of the first space whose companion cannot exist, and the reason.
 pub(crate) fn find_obstacle(spaces: &[Space]) -> Option<(usize, String)> {
     let mut count = spaces.len();
@@ -57,6 +86,12 @@ pub(crate) fn find_obstacle(spaces: &[Space]) -> Option<(usize, String)> {
         let Some(prefix) = space.documents_prefix() else {
             continue;
         };
+
+        if space.declares_erasable_content() && !space.has_erasable_documents() {
+            let reason = "the documents of one space are stored together, so all of them must be \
+                          erasable or none: give the others a space of their own";
+            return Some((index, reason.into()));
+        }
 
         count += 1;
         if count > SPACES_MAX {

@@ -33,6 +33,8 @@ pub struct Field {
     pub readers: Vec<String>,
     /// Whether a party can erase the values of this private field.
     pub is_erasable: bool,
+    /// Whether the space's owner can erase the content of this public document.
+    pub has_erasable_content: bool,
     /// The source of the field's value if its writer omits it.
     pub derivation: Option<Derivation>,
     /// Whether the rulebook states who reads it, so that this does not follow from its inputs.
@@ -92,6 +94,7 @@ impl Field {
             is_multiline: false,
             readers: Vec::new(),
             is_erasable: false,
+            has_erasable_content: false,
             derivation: None,
             states_readers: false,
         }

@@ -24,12 +24,15 @@ mod field;
 mod finished;
 mod key;
 mod kind;
+mod pins;
 mod private;
+mod protections;
 mod read;
 mod space;
 #[cfg(test)]
 mod tests;
 pub mod unstable;
+mod zones;
 
 pub use self::action::{Action, Availability, Deadline, Expression, Premise};
 pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
@@ -43,6 +46,8 @@ pub use self::field::{Companies, Derivation, Field};
 pub use self::finished::Finished;
 pub use self::key::KeyTemplate;
 pub use self::kind::{Form, Kind, has_kind};
+pub use self::pins::{pinned, unpinned};
 pub use self::private::compile::is_generated_for_private_fields;
 pub use self::private::{Group, PrivateRule, PrivateWrite, Verdict, View};
 pub use self::space::{Mismatch, Space};
+pub use self::zones::NamedZone;

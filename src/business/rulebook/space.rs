@@ -84,6 +84,8 @@ pub struct Space {
     /// The groups of companies of the whole file, which types and rules can name.
     pub(crate) company_groups: Arc<Groups>,
     pub(crate) is_deletable: bool,
+    /// Whether its formulas see no difference between an absent field and a null one.
+    pub(crate) takes_absent_for_null: bool,
     pub(crate) cases: Vec<TestCase>,
     pub(crate) line: usize,
     /// The line of each written rule.

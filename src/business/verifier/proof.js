@@ -4,7 +4,7 @@
 import { parse } from "smol-toml";
 
 // @ts-expect-error The bundler reads this file as text.
-import zones from "../rulebook/read/time_zones.txt";
+import zones from "./rules/unpinned-zones.txt";
 import { ATTACHMENT_BYTES_MAX } from "../../../clients/javascript/attachment.js";
 import { same, savedText } from "../../../clients/javascript/bytes.js";
 import { el, note, remark, table } from "../../api/page/dom.js";

@@ -29,19 +29,25 @@ fn a_rulebook_compiles_to_the_same_public_and_private_rules() {
     );
 }
 
-/// Further names can be added at the end of the file.
+/// If a new release of the time zone database fails this, add the zone to `UNPINNED_RULES`.
 #[test]
 fn the_named_time_zones_keep_their_rules() {
-    let zones = include_str!("../../../src/business/rulebook/read/time_zones.txt");
+    let zones = include_str!("../../../src/business/verifier/rules/unpinned-zones.txt");
     let lines = zones.split_inclusive('\n');
-    let frozen: String = lines
-        .filter(|line| !line.starts_with('#'))
-        .take(126)
-        .collect();
+    let frozen: String = lines.filter(|line| !line.starts_with('#')).collect();
     assert_eq!(
         sha256(&[frozen.as_bytes()]).to_string(),
         "d965bc270dcb67831224f817dea29d613bdf81782969d8a44273cc8d08714ce1"
     );
+
+    for line in frozen.lines() {
+        let (rule, names) = line.split_once(' ').expect("a rule has a zone");
+        for name in names.split(' ') {
+            let book = Rulebook::parse(&format!("edition = 2\ntime_zone = '{name}'"));
+            let book = book.expect(name);
+            assert_eq!(book.named_zone().expect(name).rule, rule, "{name}");
+        }
+    }
 }
 
 #[test]

@@ -63,8 +63,8 @@ pub(crate) fn printer(common: &Common) -> impl FnMut(Event) {
 /// Says how to erase the pieces under `at`, which must have been uploaded for the record at hand.
 pub(crate) fn how_to_erase(at: &str) -> String {
     terminal::line(&format!(
-        "the uploaded pieces stay until the owner of their space runs `consortium file erase \
-         --pieces {}`",
+        "the uploaded pieces stay. If the rulebook declares the documents as erasable, the owner \
+         of their space can run `consortium file erase --pieces {}`",
         word(at.as_ref())
     ))
 }

@@ -9,6 +9,7 @@ use consortium_business_procedures::effects::{
 };
 use consortium_cli::shell::output::print_stderr;
 use consortium_cli::shell::terminal;
+use consortium_records::is_for_fields;
 use serde_json::{Value, json};
 
 use crate::shared::closing::subject;
@@ -177,28 +178,38 @@ fn account_findings(effect: &Effect) -> Vec<String> {
         ));
     }
     lines.push(
-        "It deletes every record whose last change the account made or proposed, even if \
-         another company created or holds it. To keep such a record, another company must \
-         first write it again."
-            .into(),
-    );
-    lines.push(
         "Not counted: the account's earlier versions, and any space that it has handed over \
          but still pays for. They are removed too."
             .into(),
     );
-    lines.push(
-        "Records that stay lose any documents and private fields that the account has stored, \
+    if effect.spared.is_empty() {
+        lines.push(
+            "It deletes every record whose last change the account made or proposed, even if \
+         another company created or holds it. To keep such a record, another company must \
+         first write it again."
+                .into(),
+        );
+        lines.push(
+            "Records that stay lose any documents and private fields that the account has stored, \
          even if they are written again whole. To keep a private field, another of its readers \
          must first `set` it to its present value, which works only while all its readers are \
          members. See docs/operate/quotas.md."
-            .into(),
-    );
-    lines.push(
+                .into(),
+        );
+        lines.push(
         "The removed versions no longer show that they were erased, so importing an old file can \
          restore erased values."
             .into(),
     );
+    } else {
+        let mut spared = effect.spared.clone();
+        spared.retain(|prefix| !is_for_fields(prefix));
+        lines.push(format!(
+            "The records under {} stay with their private fields, because other companies may \
+             hold them or rely on them.",
+            prefixes(&spared)
+        ));
+    }
     lines.push(
         "The account's reading keys are removed too. If it stays a member, it must run \
          `consortium reading-key announce` again for itself and each client that decrypts, and \
@@ -351,6 +362,7 @@ mod tests {
             spaces: [].into(),
             declared_spaces: [].into(),
             kept_spaces: [].into(),
+            spared: [].into(),
             leaves_private_fields: false,
             reading_spaces: ('a'..='l').map(|name| format!("{name}/").into()).collect(),
             agreements: [].into(),

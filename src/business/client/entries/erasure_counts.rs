@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use consortium_records::unstable::{erasure_count_key, stated_erasures};
-use consortium_records::{Condition, Query};
+use consortium_records::{Condition, Query, Version};
 use futures_util::FutureExt;
 
 use super::{Entries, Error};
@@ -12,10 +12,15 @@ use crate::confidential::{Form, join, split};
 impl Entries {
     /// Returns the count of the erasures of `stored_key`, which is 0 if there was none.
     pub(super) async fn erasure_count(&self, stored_key: &[u8]) -> Result<u64, Error> {
+        let last = self.last_erasure(stored_key).await?;
+        Ok(last.map_or(0, |version| version.number))
+    }
+
+    /// Returns the version of that count which the last erasure has written.
+    pub(super) async fn last_erasure(&self, stored_key: &[u8]) -> Result<Option<Version>, Error> {
         let query = Query::Get(erasure_count_key(stored_key), None);
         let mut page = self.page_of(self.ledger_reader().origin(), query).await?;
-        let newest = page.answer.entries.pop().and_then(|entry| entry.version);
-        Ok(newest.map_or(0, |version| version.number))
+        Ok(page.answer.entries.pop().and_then(|entry| entry.version))
     }
 
     /// Returns the key under which the ledger stores `key`, which may be a hidden name.

@@ -2,14 +2,15 @@
 //!
 //! The decisions mirror those of `records`, which `docs/operate/quotas.md` describes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
 use consortium_records::{
     FieldSpace, Keep, LIMIT_MAX, Operation, Phase, Query, RULEBOOK, Range, Space, SpaceChange,
+    is_for_fields,
 };
-use consortium_rulebook::Rulebook;
+use consortium_rulebook::{Edition, Rulebook};
 
 use super::findings::account_of;
 use super::{Effect, ErasedBook, Reason, Subject, check_room};
@@ -26,6 +27,10 @@ pub(super) struct Catalog {
     /// Whether the rulebook protects each prefix that it declares. This is read only for the
     /// removal of an account.
     declared: BTreeMap<Bytes, bool>,
+    /// Whether the ledger's format lets the rulebook's records outlast the removal of an account.
+    pub(super) has_protections: bool,
+    /// The prefixes that such a removal keeps, each with whether it loses its owner's records.
+    lasting: BTreeMap<Bytes, bool>,
     pub(super) is_complete: bool,
 }
 
@@ -127,7 +132,44 @@ impl Catalog {
                 && (space.settings.is_forgettable || space.has_private_fields());
             self.declared.insert(space.prefix.clone(), is_protected);
         }
+        if !self.has_protections || book.edition() == Edition::First {
+            return Ok(());
+        }
+
+        for space in book.spaces() {
+            let is_own = book.is_own(space);
+            self.lasting.insert(space.prefix.clone(), is_own);
+            if let Some(prefix) = space.documents_prefix() {
+                self.lasting.insert(prefix.into(), is_own);
+            }
+        }
+        for prefix in self.spaces.keys().filter(|prefix| is_for_fields(prefix)) {
+            self.lasting.insert(prefix.clone(), false);
+        }
         Ok(())
+    }
+
+    /// Returns the prefixes whose records outlast the removal that is `subject`.
+    fn spared(&self, subject: &Subject) -> BTreeSet<Bytes> {
+        let mut spared = BTreeSet::new();
+        for (prefix, is_own) in &self.lasting {
+            let space = self.spaces.get(prefix);
+            if !(*is_own && space.is_some_and(|space| covers(subject, space))) {
+                spared.insert(prefix.clone());
+            }
+        }
+        spared
+    }
+
+    fn removes(&self, subject: &Subject, space: &Space) -> bool {
+        covers(subject, space) && !self.lasting.contains_key(&space.prefix)
+    }
+
+    /// Returns whether `subject` removes `space` together with the entries of all its writers.
+    pub(super) fn clears(&self, subject: &Subject, space: &Space) -> bool {
+        let takes_entries =
+            space.rules.is_forgettable || matches!(subject, Subject::SpaceWithEntries(_));
+        takes_entries && self.removes(subject, space)
     }
 
     /// Takes the spaces that the rulebook protects out of the removed ones. This must follow the
@@ -202,8 +244,9 @@ impl Catalog {
         let mut effect = Effect::new(subject);
         let subject = &effect.subject;
         let spaces = self.spaces.values();
-        let removed = spaces.filter(|space| removes(subject, space));
+        let removed = spaces.filter(|space| self.removes(subject, space));
         effect.spaces = removed.map(|space| space.prefix.clone()).collect();
+        effect.spared = self.spared(subject);
 
         if let Subject::SpaceWithEntries(prefix) = subject
             && let Some(space) = self.spaces.get(prefix)
@@ -214,7 +257,7 @@ impl Catalog {
         for (prefix, account) in &self.requests {
             let is_ended = self
                 .space_of(prefix)
-                .is_some_and(|space| removes(subject, space))
+                .is_some_and(|space| self.removes(subject, space))
                 || matches!(subject, Subject::Account(name) if name == account)
                 || matches!(subject, Subject::Closing(other) if other != prefix);
             if is_ended {
@@ -224,7 +267,7 @@ impl Catalog {
 
         for closing in &self.closings {
             let space = self.space_of(&closing.prefix);
-            let is_cleared = space.is_some_and(|space| clears(subject, space));
+            let is_cleared = space.is_some_and(|space| self.clears(subject, space));
             let is_own = matches!(subject, Subject::Account(name) if *name == closing.account);
             if !closing.is_final && (is_cleared || is_own) {
                 effect.cancelled_closings.push(closing.prefix.clone());
@@ -249,18 +292,11 @@ impl Catalog {
     }
 }
 
-fn removes(subject: &Subject, space: &Space) -> bool {
+fn covers(subject: &Subject, space: &Space) -> bool {
     match subject {
         Subject::SpaceWithEntries(prefix) | Subject::Space(prefix) => space.prefix == *prefix,
         // A joint space stays with its other owners, because their names differ from `account`.
         Subject::Account(account) => space.owner.member() == Some(account.as_str()),
         Subject::Closing(_) | Subject::History(_) | Subject::Values(_) => false,
     }
-}
-
-/// Returns whether `subject` removes `space` together with the entries of all its writers.
-pub(super) fn clears(subject: &Subject, space: &Space) -> bool {
-    let takes_entries =
-        space.rules.is_forgettable || matches!(subject, Subject::SpaceWithEntries(_));
-    takes_entries && removes(subject, space)
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use consortium_records::{LIMIT_MAX, Next, Query, Range, Version};
 
-use super::catalog::{Catalog, clears};
+use super::catalog::Catalog;
 use super::prefixes::{Prefixes, end_of};
 use super::{Effect, Reason, Subject, Tally, Writer, check_room};
 use crate::ledger::Scan;
@@ -72,7 +72,7 @@ async fn count_removed(
     // time does not suffice for everything.
     for prefix in &effect.spaces {
         let space = catalog.space_of(prefix);
-        let Some(space) = space.filter(|space| clears(&subject, space)) else {
+        let Some(space) = space.filter(|space| catalog.clears(&subject, space)) else {
             continue;
         };
 
@@ -90,6 +90,10 @@ async fn count_removed(
     let Subject::Account(account) = &subject else {
         return Ok(());
     };
+    for prefix in &effect.spared {
+        skipped.insert(prefix);
+    }
+
     let writer = Writer::of_account(account);
     each_entry(scan, &Bytes::new(), &skipped, |key, version| {
         if Writer::of(version) != writer {
@@ -97,7 +101,14 @@ async fn count_removed(
         }
 
         check_room(changed.len())?;
-        changed.insert(catalog.space_of(key).map_or(key, |space| &space.prefix));
+        let space = catalog.space_of(key);
+        changed.insert(space.map_or(key, |space| &space.prefix));
+        if space.is_some_and(|space| space.rules.is_forgettable)
+            && !effect.spared.is_empty()
+            && !version.is_forgotten
+        {
+            effect.erased.add(writer.clone());
+        }
         effect.entries.add(writer.clone());
         Ok(())
     })

@@ -24,6 +24,8 @@ pub struct Effect {
     pub declared_spaces: BTreeSet<Bytes>,
     /// The prefixes of an account's spaces that stay, because the rulebook protects them.
     pub kept_spaces: BTreeSet<Bytes>,
+    /// The prefixes whose records stay, because other companies may hold them or rely on them.
+    pub spared: BTreeSet<Bytes>,
     /// Whether a space loses its records, while their private fields stay in other spaces.
     pub leaves_private_fields: bool,
     /// The prefixes of the remaining spaces whose rules may read the covered keys.
@@ -126,6 +128,7 @@ impl Effect {
             spaces: BTreeSet::new(),
             declared_spaces: BTreeSet::new(),
             kept_spaces: BTreeSet::new(),
+            spared: BTreeSet::new(),
             leaves_private_fields: false,
             reading_spaces: BTreeSet::new(),
             agreements: BTreeMap::new(),

@@ -37,7 +37,7 @@ pub use self::findings::{
 };
 use self::prefixes::Prefixes;
 use crate::ledger::{Ledger, RequestError, Scan};
-use crate::upgrade::require_format;
+use crate::upgrade::{require_format, rules_as_to};
 
 /// The most closings, prefixes or agreements that one examination remembers of each.
 pub const ITEMS_MAX: usize = 65_536;
@@ -103,7 +103,12 @@ async fn of_operation(
     let scan = Scan::start(ledger).await?;
     let patience = ledger.limit / STAGES;
 
+    // If the format is unknown, no record counts as spared, which is the worse case.
     let mut catalog = Catalog::default();
+    if matches!(operation, Operation::RemoveAccount(_)) {
+        let rules = rules_as_to(ledger, Feature::ProtectedRecords).await;
+        catalog.has_protections = rules.is_ok_and(|rules| rules.has(Feature::ProtectedRecords));
+    }
     let gap = attempt(Part::Spaces, patience, catalog.read(&scan, &scope)).await;
     catalog.is_complete = gap.is_none();
     let Some(subject) = catalog.subject_of(operation) else {

@@ -1,7 +1,10 @@
 //! The sentences of a plan about formulas, defaults, totals and the time zone.
 
+use std::time::SystemTime;
+
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_records::unstable::Measure;
-use consortium_rulebook::{Derivation, Rulebook, Space, SpaceTotal};
+use consortium_rulebook::{Derivation, Rulebook, Space, SpaceTotal, pinned};
 
 use super::sentences::{Section, Topic, list};
 
@@ -61,7 +64,9 @@ fn total_in_words(total: &SpaceTotal) -> String {
             ),
             None => (format!("the number of {source}"), &cells.condition),
         },
-        Measure::Writes { .. } | Measure::Highest => unreachable!("a file cannot declare these"),
+        Measure::Writes { .. } | Measure::Highest | Measure::References(_) => {
+            unreachable!("a file cannot declare these")
+        }
     };
 
     words += &format!(" whose {} is the record", total.reference);
@@ -129,6 +134,41 @@ pub(super) fn time_zone(book: &Rulebook, previous: Option<&Rulebook>) -> Section
     if zone != old {
         let text = format!("The dates that it works out are those of {zone}, instead of {old}.");
         section.add(Topic::Change, text);
+    }
+
+    let Some(named) = book.named_zone() else {
+        return section;
+    };
+    if let Some(before) = previous.and_then(Rulebook::named_zone)
+        && before.name == named.name
+        && before.rule != named.rule
+    {
+        let text = format!(
+            "The rule of {zone} becomes {}, instead of {}.",
+            named.rule, before.rule
+        );
+        section.add(Topic::Change, text);
+    }
+
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    if let Some(date) = named.first_difference(now.as_micros().try_into().unwrap_or(u64::MAX)) {
+        let text = format!(
+            "From {date}, the law of {zone} departs for some time from the rule {}, which the \
+             rulebook uses. A day then begins at another hour than on the local clocks.",
+            named.rule
+        );
+        section.add(Topic::Warning, text);
+    }
+    section
+}
+
+/// Warns if the ledger is too old to give `text` the meaning that `rulebook check` gives it.
+pub(super) fn without_pins(text: &str, rules: LedgerRules) -> Section {
+    let mut section = Section::new("Formulas");
+    if !rules.has(Feature::PinnedRulebooks) && pinned(text).ends_with("absent_is_null = true\n") {
+        let text = "Before format 7, a formula tells an absent field from a null one, although \
+                    `rulebook check` does not. Test for both, or upgrade the ledger first.";
+        section.add(Topic::Warning, text);
     }
     section
 }

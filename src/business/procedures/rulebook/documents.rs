@@ -1,5 +1,6 @@
 //! Describes the changes of the companion spaces that hold the pieces of documents.
 
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_records::{SpaceTerms, SpaceTransition};
 use consortium_rulebook::{Rulebook, Space};
 
@@ -13,18 +14,29 @@ pub(super) fn all_terms(book: &Rulebook) -> Vec<SpaceTerms> {
 }
 
 /// Describes what happens to a companion of `book`. The section is empty if nothing does.
-pub(super) fn section(book: &Rulebook, transition: &SpaceTransition) -> Section {
+pub(super) fn section(
+    book: &Rulebook,
+    previous: Option<&Rulebook>,
+    transition: &SpaceTransition,
+    rules: LedgerRules,
+) -> Section {
     let declared = &transition.declared;
     let space = book.space_with_documents_at(&declared.prefix);
     let space = space.expect("a companion belongs to a space of its rulebook");
     let name = format!("documents of {} ({})", space.name, shown(&declared.prefix));
+    let is_erasable =
+        |space: &Space| space.has_erasable_documents() || !rules.has(Feature::ProtectedRecords);
+    let erasure = if is_erasable(space) {
+        format!("{} can erase any of them", owners(&declared.owner))
+    } else {
+        "only a ballot can erase them".to_owned()
+    };
 
     let Some(current) = &transition.current else {
         let mut section = Section::new(format!("Create the space for the {name}"));
         let text = format!(
-            "It holds their encrypted pieces. {} may upload, and {} can erase any of them.",
+            "It holds their encrypted pieces. {} may upload, and {erasure}.",
             list(&declared.settings.writers, "and"),
-            owners(&declared.owner)
         );
         section.add(Topic::Access, text);
         return section;
@@ -32,6 +44,11 @@ pub(super) fn section(book: &Rulebook, transition: &SpaceTransition) -> Section 
 
     let mut section = Section::new(format!("Change the space for the {name}"));
     add_access(&mut section, declared, current);
+    let before = previous.and_then(|old| old.space_with_documents_at(&declared.prefix));
+    if before.is_none_or(|before| is_erasable(before) != is_erasable(space)) {
+        let text = format!("From now on, {erasure}, including those that are already stored.");
+        section.add(Topic::Access, text);
+    }
 
     let mut with_new_access = current.clone();
     with_new_access.owner = declared.owner.clone();

@@ -16,6 +16,7 @@ mod governing;
 mod labels;
 mod plan;
 mod private_fields;
+mod protections;
 mod recount;
 mod sentences;
 mod signatures;

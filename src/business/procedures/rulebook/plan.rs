@@ -3,16 +3,21 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_records::{
-    Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTerms, SpaceTransition, Who,
+    Declarations, Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTerms,
+    SpaceTransition, Who,
 };
-use consortium_rulebook::{Edition, Finding, Group, Report, Rulebook, Space};
+use consortium_rulebook::{Edition, Finding, Group, Report, Rulebook, Space, pinned, unpinned};
 use consortium_rules::RuleSet;
 
 use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
-use super::{Error, agreements, declared_at, derived, documents, labels, private_fields, recount};
+use super::{
+    Error, agreements, declared_at, derived, documents, labels, private_fields, protections,
+    recount,
+};
 use crate::{frozen, upgrade};
 
 /// The entries of one space that a plan names. It counts the others.
@@ -42,22 +47,32 @@ pub struct Plan {
     pub sections: Vec<Section>,
     /// The names of the spaces with changed rules that only readers check.
     pub with_new_private_rules: BTreeSet<String>,
+    /// Whether the members would keep other declarations, as after an upgrade of the ledger.
+    pub has_new_declarations: bool,
 }
 
 impl Plan {
-    /// Plans `text`. `proposer` is the member that would propose it, if that is known.
+    /// Plans the text of a `file`. `proposer` is the member that would propose it, if known.
     pub async fn of_text(
         records: &Records<'_>,
-        text: &str,
+        file: &str,
         proposer: Option<&str>,
         depth: Depth,
     ) -> Result<Self, Error> {
+        let rules = upgrade::rules_as_to(records.ledger, Feature::ProtectedRecords).await?;
+        let text = &stored_text(file, rules);
         let book = Rulebook::parse(text)?;
         if let Some(refusal) = book.refusals().first() {
             let reason = refusal.to_string();
             return Err(Error::Impossible { reason });
         }
-        let declarations = book.declarations();
+        if !rules.has(Feature::ProtectedRecords)
+            && book.spaces().iter().any(Space::declares_erasable_content)
+        {
+            let reason = "an erasable document needs format 7: upgrade the ledger first".into();
+            return Err(Error::Impossible { reason });
+        }
+        let declarations = book.declarations_for(rules);
         let declarations = declarations.expect("only edition 1 has none, and it is refused");
         upgrade::require_writable::<Error>(records.ledger).await?;
         recount::require_format(records, &book).await?;
@@ -118,7 +133,8 @@ impl Plan {
             sections.push(section);
         }
         for standing in &standings[book.spaces().len()..] {
-            let mut section = documents::section(&book, &standing.transition);
+            let mut section =
+                documents::section(&book, previous.as_ref(), &standing.transition, rules);
             section.extend(obstacles(records, &[], standing).await?);
             sections.push(section);
         }
@@ -134,7 +150,10 @@ impl Plan {
         if is_new_edition {
             sections.push(edition::section(records, &declarations).await?);
         }
+        let in_effect = records.declarations().await?;
+        sections.push(protections::section(&declarations, in_effect.as_ref()));
         sections.push(derived::time_zone(&book, previous.as_ref()));
+        sections.push(derived::without_pins(text, rules));
         sections.push(labels::section(&book, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
 
@@ -145,6 +164,7 @@ impl Plan {
         let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters);
         consent.needs_vote |= is_new_edition;
         let mut proposal = RulebookProposal::new(basis, text.to_owned(), declared);
+        let has_new_declarations = in_effect.as_ref() != Some(&declarations);
         proposal.declarations = Some(declarations);
 
         Ok(Self {
@@ -156,6 +176,7 @@ impl Plan {
             transitions,
             sections,
             with_new_private_rules,
+            has_new_declarations,
         })
     }
 
@@ -172,6 +193,23 @@ impl Plan {
         let open = &proposed.open;
         let text = &open.proposal.text;
         let mut plan = Self::of_text(records, text, Some(&open.proposer), depth).await?;
+
+        // The ledger has been upgraded since the proposal was made.
+        let is_protected = |proposal: &RulebookProposal| {
+            let declarations = proposal.declarations.as_ref();
+            declarations.is_some_and(Declarations::has_protections)
+        };
+        if is_protected(&plan.proposal) && !is_protected(&open.proposal) {
+            return Err(Error::Outdated);
+        }
+
+        // An approver's own file has no pins, so it would not reveal a forged one.
+        if plan.proposal.text != *text {
+            let reason = "its table `pinned` is not what this release would add. The proposer's \
+                          release may know another rule for the time zone"
+                .into();
+            return Err(Error::Impossible { reason });
+        }
         if plan.proposal.spaces != open.proposal.spaces
             || plan.proposal.declarations != open.proposal.declarations
         {
@@ -221,7 +259,9 @@ impl Plan {
     /// Returns the number of the version in effect, if it has this text and no space changes.
     pub fn already_in_effect(&self) -> Option<u64> {
         let current = self.replaces.as_ref()?;
-        let is_same = current.text == self.proposal.text && !self.changes_spaces();
+        let is_same = current.text == self.proposal.text
+            && !self.changes_spaces()
+            && !self.has_new_declarations;
         is_same.then_some(current.number)
     }
 
@@ -230,6 +270,16 @@ impl Plan {
         let mut all = self.sections.iter().flat_map(|section| &section.sentences);
         let found = all.find(|sentence| sentence.topic == Topic::Obstacle)?;
         Some(&found.text)
+    }
+}
+
+/// Returns the text that a proposal of `file` stores. Before format 7, a partner's release may be
+/// unable to read a pin.
+fn stored_text(file: &str, rules: LedgerRules) -> String {
+    if rules.has(Feature::PinnedRulebooks) {
+        pinned(file)
+    } else {
+        unpinned(file)
     }
 }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_api::Signers;
 use consortium_client::confidential::is_private;
+use consortium_records::unstable::{Admission, DECLARATIONS};
 use consortium_records::{
-    Entry, LIMIT_MAX, MissingApprovals, OpenRulebook, Query, RULEBOOK, RULEBOOK_PARTIES,
-    RULEBOOK_PROPOSALS, Range, RulebookAnswer, RulebookParties, RulebookProposal, Space,
-    SpaceTerms, SpaceTransition, Version, Who,
+    Declarations, Entry, LIMIT_MAX, MissingApprovals, OpenRulebook, Query, RULEBOOK,
+    RULEBOOK_PARTIES, RULEBOOK_PROPOSALS, Range, RulebookAnswer, RulebookParties, RulebookProposal,
+    Space, SpaceTerms, SpaceTransition, Version, Who,
 };
 use consortium_rulebook::Rulebook;
 use futures_util::future::try_join_all;
@@ -90,6 +91,22 @@ impl<'a> Records<'a> {
     pub fn voters(&self) -> BTreeSet<&str> {
         let signers = self.names.signers.iter();
         signers.map(|signer| signer.member.as_str()).collect()
+    }
+
+    /// Returns the declarations of the rulebook in effect, if that has edition 2.
+    pub(super) async fn declarations(&self) -> Result<Option<Declarations>, Error> {
+        let page = self
+            .scan
+            .first(Query::Get(DECLARATIONS.into(), None))
+            .await?;
+        let entry = page.and_then(|mut page| page.answer.entries.pop());
+
+        let mut admission = Admission::default();
+        if let Some(value) = entry.and_then(|entry| entry.version?.value) {
+            let added = admission.add(DECLARATIONS.as_bytes(), &value);
+            added.or(Err(Error::Unreadable))?;
+        }
+        Ok(admission.in_effect().cloned())
     }
 
     /// Returns the version that is in effect.

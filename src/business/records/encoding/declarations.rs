@@ -5,6 +5,7 @@
 //! sent. Instead of guessing what the writer meant, the check refuses whatever is not declared.
 //! `docs/reference/records.md` specifies the encoding.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use super::declared_fields::{DeclaredFields, count};
 use super::forgettable::digest_in;
 use super::form::{FormError, copy, require};
 use super::private_fields::{PARTS_FIELD, is_for_fields};
+use super::protections::Protection;
 use super::space::PREFIX;
 use super::table_keys::{is_private_table, is_reserved};
 use super::totals::{Measure, TOTALS_MAX, Total};
@@ -27,12 +29,17 @@ pub const DECLARATIONS: &str = "_tables/rulebook,terms";
 /// No field can have it, so the space's rules reject a value that does.
 pub const DERIVED_MARK: &str = "_derived";
 
+/// The tag of the section with the protections. Sections follow the totals, in ascending order.
+const PROTECTIONS: u8 = 2;
+
 /// The spaces of a rulebook of edition 2, each with the fields that members may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Declarations {
     spaces: Arc<[Declaration]>,
     /// The totals that members keep, in ascending order.
     totals: Arc<[Total]>,
+    /// The protection of each of `spaces`. It is empty if the rulebook was made before format 7.
+    protections: Arc<[Protection]>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -56,7 +63,7 @@ pub fn is_for_programs(key: &[u8]) -> bool {
 
 /// Returns whether `key` lies under `OWNER/_documents/`. The spaces there have no fields, because
 /// they hold the encrypted pieces of documents.
-fn is_for_documents(key: &[u8]) -> bool {
+pub(crate) fn is_for_documents(key: &[u8]) -> bool {
     key.split(|byte| *byte == b'/').nth(1) == Some(b"_documents")
 }
 
@@ -110,7 +117,7 @@ impl Declarations {
         all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
         Self {
             spaces: all.into(),
-            totals: Arc::default(),
+            ..Self::default()
         }
     }
 
@@ -123,6 +130,24 @@ impl Declarations {
         self
     }
 
+    /// Gives each space the protection that has its prefix, or else the default one.
+    pub fn with_protections(mut self, all: impl IntoIterator<Item = (Bytes, Protection)>) -> Self {
+        let mut all = BTreeMap::from_iter(all);
+        let each = self.prefixes().map(|prefix| all.remove(prefix));
+        let protections = each.map(Option::unwrap_or_default).collect();
+        self.protections = protections;
+        self
+    }
+
+    /// Returns whether the spaces have the protections of format 7.
+    pub fn has_protections(&self) -> bool {
+        !self.protections.is_empty()
+    }
+
+    pub(crate) fn protection_of(&self, key: &[u8]) -> Option<&Protection> {
+        self.protections.get(self.index_of(key)?)
+    }
+
     /// Returns the totals that members keep.
     pub fn totals(&self) -> &[Total] {
         &self.totals
@@ -131,12 +156,22 @@ impl Declarations {
     /// Returns the first format whose members can decode the declarations.
     pub fn first_format(&self) -> u8 {
         let mut totals = self.totals.iter();
-        let has_cells = totals.any(|total| matches!(total.measure, Measure::Cells(_)));
-        if has_cells { 7 } else { 6 }
+        let has_new_total =
+            totals.any(|total| matches!(total.measure, Measure::Cells(_) | Measure::References(_)));
+        if has_new_total || self.has_sections() {
+            7
+        } else {
+            6
+        }
+    }
+
+    fn has_sections(&self) -> bool {
+        self.has_protections()
     }
 
     fn check_totals(&self) -> Result<(), FormError> {
-        let is_few = self.totals.len() <= TOTALS_MAX;
+        let is_stated = |total: &&Total| !matches!(total.measure, Measure::References(_));
+        let is_few = self.totals.iter().filter(is_stated).count() <= TOTALS_MAX;
         require(is_few, "a rulebook can have at most 64 totals")?;
 
         let ascend = self.totals.is_sorted_by(|one, next| one < next);
@@ -160,11 +195,15 @@ impl Declarations {
     }
 
     fn space_of(&self, key: &[u8]) -> Option<&Declaration> {
+        Some(&self.spaces[self.index_of(key)?])
+    }
+
+    fn index_of(&self, key: &[u8]) -> Option<usize> {
         let after = self
             .spaces
             .partition_point(|space| space.prefix[..] <= *key);
-        let space = self.spaces[..after].last()?;
-        key.starts_with(&space.prefix).then_some(space)
+        let index = after.checked_sub(1)?;
+        key.starts_with(&self.spaces[index].prefix).then_some(index)
     }
 
     /// Returns whether `key` may get a value.
@@ -206,11 +245,18 @@ impl Declarations {
             space.fields.write(out)?;
         }
 
-        if !self.totals.is_empty() {
-            out.push(self.totals.len() as u8);
+        if !self.totals.is_empty() || self.has_sections() {
+            out.push(count(self.totals.len())?);
         }
         for total in self.totals.iter() {
             total.write(out)?;
+        }
+
+        if self.has_protections() {
+            out.push(PROTECTIONS);
+        }
+        for protection in self.protections.iter() {
+            protection.write(out)?;
         }
         Ok(())
     }
@@ -227,21 +273,31 @@ impl Declarations {
         let ascend = all.is_sorted_by(|one, next| one.prefix < next.prefix);
         require(ascend, "declarations must be sorted")?;
 
+        let has_totals = !cursor.rest().is_empty();
         let mut totals = Vec::new();
-        if !cursor.rest().is_empty() {
+        if has_totals {
             for _ in 0..cursor.u8()? {
                 totals.push(Total::read(cursor)?);
             }
-            require(
-                !totals.is_empty(),
-                "an empty list of totals must be left out",
-            )?;
+        }
+
+        let mut protections = Vec::new();
+        if !all.is_empty() && cursor.rest().first() == Some(&PROTECTIONS) {
+            cursor.u8()?;
+            for _ in &all {
+                protections.push(Protection::read(cursor)?);
+            }
         }
 
         let declarations = Self {
             spaces: all.into(),
             totals: totals.into(),
+            protections: protections.into(),
         };
+        require(
+            !has_totals || !declarations.totals.is_empty() || declarations.has_sections(),
+            "an empty list of totals must be left out",
+        )?;
         declarations.check_totals()?;
         Ok(declarations)
     }

@@ -15,6 +15,7 @@ use super::cells::{ALL_YEARS, Amounts, CELL_SEPARATOR, Cells, Shares};
 use super::declared_fields::count;
 use super::fields::{Field, fields_of, string_in};
 use super::form::{FormError, copy, read_flag, read_name, require, write_name};
+use super::references::Reference;
 use super::space::PREFIX;
 
 /// The start of every key that belongs to a total. No operation can write such a key.
@@ -31,7 +32,8 @@ const ID_BYTES: usize = 16;
 /// The length of [`Total::key_prefix`].
 pub(crate) const TOTAL_PREFIX_BYTES: usize = TOTALS.len() + 2 * ID_BYTES + 1;
 /// The longest group whose total still has a valid key.
-const GROUP_BYTES_MAX: usize = consortium_application::kv::KEY_BYTES_MAX - TOTAL_PREFIX_BYTES;
+pub(super) const GROUP_BYTES_MAX: usize =
+    consortium_application::kv::KEY_BYTES_MAX - TOTAL_PREFIX_BYTES;
 /// The most decimal places of a field.
 const PLACES_MAX: u8 = 12;
 
@@ -69,6 +71,9 @@ pub enum Measure {
     Highest,
     /// A sum or a count over lines, or with several cells in each group. It needs format 7.
     Cells(Cells),
+    /// The number of records that refer to a record, without those that had been closed when it
+    /// was declared. It needs format 7.
+    References(Reference),
 }
 
 /// Returns whether `key` belongs to a total.
@@ -168,7 +173,7 @@ impl Total {
                 condition,
             } => (reference, condition.as_ref()),
             Measure::Writes { reference } => (reference, None),
-            Measure::Cells(_) => return None,
+            Measure::Cells(_) | Measure::References(_) => return None,
             Measure::Highest => {
                 let digits = rest.iter().rev().take_while(|byte| byte.is_ascii_digit());
                 let (group, digits) = rest.split_at(rest.len() - digits.count());
@@ -253,7 +258,10 @@ impl Total {
         match &self.measure {
             Measure::Sum { places, .. } => *places,
             Measure::Cells(cells) => cells.places,
-            Measure::Count { .. } | Measure::Writes { .. } | Measure::Highest => 0,
+            Measure::Count { .. }
+            | Measure::Writes { .. }
+            | Measure::Highest
+            | Measure::References(_) => 0,
         }
     }
 
@@ -327,6 +335,10 @@ impl Total {
                 out.extend([4, cells.places, cells.condition.is_some().into()]);
                 return cells.write(out);
             }
+            Measure::References(reference) => {
+                out.extend([5, 0, 0]);
+                return reference.write(out);
+            }
         };
         out.extend([kind, self.places(), condition.is_some().into()]);
 
@@ -360,6 +372,7 @@ impl Total {
             },
             (2, 0, false) => Measure::Writes { reference: name()? },
             (3, 0, false) => Measure::Highest,
+            (5, 0, false) => Measure::References(Reference::read(cursor)?),
             (4, ..=PLACES_MAX, _) => {
                 let measure = Measure::Cells(Cells::read(cursor, places, has_condition)?);
                 return Ok(Self { source, measure });

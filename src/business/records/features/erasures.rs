@@ -31,6 +31,7 @@ impl Step<'_, '_> {
     /// Marks all values of `key` as erased.
     pub(crate) fn forget(&mut self, key: &[u8]) -> Result<(), Outcome> {
         self.check_may_forget(key)?;
+        self.check_erasable(key)?;
         let count = self.count_to_raise(key)?;
 
         if let Some((prefix, _)) = self.spaces.closings.of(key) {
@@ -176,7 +177,7 @@ impl Step<'_, '_> {
                     self.check_parts(key, value, &parts)?;
                     self.has_count(key)? || self.replaces_erased_part(key, value)?
                 }
-                None => self.is_erased_key(key)?,
+                None => self.is_erased_key(key)? || self.may_restore_under_new_name(key, value)?,
             };
             if is_erased && !stated.contains_key(&erasure_count_key(key)) {
                 *self.failed_key = Some(key.clone());
@@ -191,14 +192,18 @@ impl Step<'_, '_> {
     }
 
     /// Like [`Step::check_erasures`], for a put, which can state no count.
-    pub(super) fn check_put_after_erasure(&mut self, key: &[u8]) -> Result<(), Outcome> {
+    pub(super) fn check_put_after_erasure(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), Outcome> {
         if !self.are_erasures_final() {
             return Ok(());
         }
         if record_of_part(key).is_some() {
             return Err(stray_part());
         }
-        if self.is_erased_key(key)? {
+        if self.is_erased_key(key)? || self.may_restore_under_new_name(key, value)? {
             return Err(self.erased(key));
         }
         Ok(())

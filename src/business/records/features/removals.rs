@@ -11,6 +11,8 @@
 //!   `a_vote_removes_a_forgettable_space_and_has_its_values_erased`.
 //! - Frozen keys are skipped. A vote first cancels the closings that it affects, if they have not
 //!   begun to drop. Enforced by `each_row` and `cancel_closings`.
+//! - From format 7, a vote on a company's data leaves the spaces of a rulebook, and the records in
+//!   them that others may hold. Tested by `a_vote_removes_only_the_records_of_own_spaces`.
 //! - The constants determine the state after each block, so they must not change. Tested by
 //!   `pages_removals_and_expiry_are_bounded_in_each_block`.
 
@@ -23,7 +25,7 @@ use consortium_blocks::Feature;
 use super::totals::removal_work;
 use super::{closer, confidential, rules};
 use crate::encoding::paid::{PAID_KINDS, Paid, Stamp};
-use crate::encoding::private_fields::is_for_fields;
+use crate::encoding::private_fields::{is_for_fields, record_of_part};
 use crate::encoding::rows::{
     self, AGREEMENT, EARLIER, ENTRY, ERASED, ERASURE, Head, RULE_SET, SPACE, SUSPENDED_US, Version,
     WRITE_TIME,
@@ -329,7 +331,7 @@ impl Remover<'_> {
             self.each_head(&[], from, |this, key, head| {
                 if is_theirs(&head.version) && is_total_key(key) {
                     this.release_total(key);
-                } else if is_theirs(&head.version) && !is_rulebook_history(key) {
+                } else if is_theirs(&head.version) && !this.is_spared(key, account) {
                     this.remove_newest(key, head, &is_theirs)?;
                 }
                 Ok(has_more(this))
@@ -343,13 +345,39 @@ impl Remover<'_> {
             if let Ok(version) = Version::read(body, 0)
                 && is_theirs(&version)
                 && let Some(key) = rows::key_in_earlier(row)
-                && !is_rulebook_history(key)
+                && !this.is_spared(key, account)
             {
                 this.remove_earlier(key, version.number, &is_theirs)?;
             }
             Ok(has_more(this))
         });
         scanned.map(drop)
+    }
+
+    /// Returns whether the versions that `account` has written of `key` outlast its removal.
+    fn is_spared(&self, key: &[u8], account: &str) -> bool {
+        if is_rulebook_history(key) {
+            return true;
+        }
+
+        // A part belongs to its record. Once a vote has cleared a space, nobody holds its records.
+        let record = record_of_part(key).unwrap_or(key);
+        let Some(space) = self.spaces.of(record) else {
+            return false;
+        };
+        let is_owner = space.owner.member() == Some(account);
+        self.draft.has(Feature::ProtectedRecords) && self.spaces.eras.spares(record, is_owner)
+    }
+
+    /// Returns whether the space at `prefix` outlasts the removal of its owner's data, because the
+    /// rulebook declares it, or because records that stay need it.
+    fn is_lasting(&self, prefix: &[u8], account: &str) -> bool {
+        let Some(declarations) = &self.spaces.declarations else {
+            return false;
+        };
+        let is_declared = declarations.fields_of(prefix).is_some();
+        self.draft.has(Feature::ProtectedRecords)
+            && (is_declared || is_for_fields(prefix) || self.is_spared(prefix, account))
     }
 
     /// Lets the entry of a total stay at no account's expense.
@@ -430,6 +458,10 @@ impl Remover<'_> {
             self.pause_at(&rows::row(SPACE, &prefix))?;
             self.work += ITEM_WORK;
             from = [&prefix, &[0][..]].concat();
+
+            if self.is_lasting(&prefix, account) {
+                continue;
+            }
 
             let payer = self.spaces.unaccepted_payer(&prefix);
             if payer != Some(account) && !space.owner.accounts().any(|name| name == account) {

@@ -179,6 +179,8 @@ impl Step<'_, '_> {
             self.write_entry(DECLARATIONS, head, proposer, Some(&value));
             self.declare_totals(declarations.totals());
             self.spaces.declarations = Some(declarations.clone());
+            let adopted = (self.block.timestamp_us, self.block.height);
+            self.spaces.eras.push(adopted, declarations.clone());
         }
 
         let stored = self.draft.head(RULEBOOK.as_bytes());
@@ -278,7 +280,9 @@ impl Step<'_, '_> {
 
         let mut transitions = Vec::new();
         for declared in &proposal.spaces {
-            transitions.push(self.transition(declared)?);
+            let transition = self.transition(declared)?;
+            self.check_not_over_erased(&transition)?;
+            transitions.push(transition);
         }
 
         if let Some(declarations) = &proposal.declarations {

@@ -186,7 +186,10 @@ impl Step<'_, '_> {
         let current = self.declared_totals();
         let progress_entries = current.len() + declared.len();
         for total in declared.iter().filter(|total| !current.contains(total)) {
-            let needs_all = !matches!(total.measure, Measure::Writes { .. } | Measure::Highest);
+            let needs_all = !matches!(
+                total.measure,
+                Measure::Writes { .. } | Measure::Highest | Measure::References(_)
+            );
             if needs_all && self.spaces.closings.has_dropped(&total.source) {
                 let why = b": a new total cannot count the records that have been closed";
                 let why = [b"space ", &total.source[..], why].concat();
@@ -296,6 +299,11 @@ impl Counter<'_> {
                 for (rest, amounts) in shares {
                     all.add_amounts(kept, rest.as_bytes(), &amounts);
                     writers.insert(Bytes::from(rest), &head.version);
+                }
+            } else if let Measure::References(reference) = &kept.total.measure {
+                for group in reference.groups(&fields_of(value).unwrap_or_default()) {
+                    all.add(kept, &group, 1);
+                    writers.insert(Bytes::from(group), &head.version);
                 }
             } else if let Some((group, units)) = kept.total.contribution(key, value) {
                 all.add(kept, &group, units);

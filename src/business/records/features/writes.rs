@@ -79,8 +79,9 @@ impl Step<'_, '_> {
         let mut shifts = Shifts::default();
         self.plan_totals(key, present, new, &mut shifts)?;
         self.check_rules(std::iter::once((key, new)), &shifts)?;
-        if new.is_some() {
-            self.check_put_after_erasure(key)?;
+        self.check_protections(key, new, &shifts)?;
+        if let Some(value) = new {
+            self.check_put_after_erasure(key, value)?;
         }
         let mut growth = Growth::default();
         growth.add(self.draft, self.signer.account(), key, &head, new);
@@ -205,6 +206,9 @@ impl Step<'_, '_> {
             changes.map(|(key, new)| (&key[..], new.as_deref())),
             &shifts,
         )?;
+        for (key, new) in &transaction.changes {
+            self.check_protections(key, new.as_deref(), &shifts)?;
+        }
         self.check_erasures(&transaction)?;
         self.charge_totals(&shifts, &mut growth)?;
         self.take_room(growth)?;

@@ -5,6 +5,7 @@ mod closing_requests;
 pub(super) mod closings;
 pub(super) mod counters;
 pub(super) mod draft;
+pub(super) mod eras;
 pub(super) mod lookahead;
 mod ranges;
 mod readers;

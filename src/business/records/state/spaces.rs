@@ -5,7 +5,7 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::read::{ReadError, unknown};
+use consortium_application::read::ReadError;
 use consortium_blocks::{Feature, LedgerRules};
 use consortium_confidential::PRIVATE;
 
@@ -13,10 +13,11 @@ use super::closing_requests::ClosingRequests;
 use super::closings::Closings;
 use super::counters::Tally;
 use super::draft::Draft;
+use super::eras::Eras;
 use super::readers::ConfidentialSpaces;
 use super::rule_sets::RuleSets;
 use super::totals::Totals;
-use crate::encoding::declarations::{DECLARATIONS, Declarations};
+use crate::encoding::declarations::Declarations;
 use crate::encoding::form::FormError;
 use crate::encoding::paid::{Paid, Stamp};
 use crate::encoding::rows::{self, APPROVALS, CONFIDENTIAL, Head, PAYER, RULE_SET, SPACE, Version};
@@ -45,6 +46,7 @@ pub(crate) struct Spaces {
     pub(crate) confidential: ConfidentialSpaces,
     /// The declarations of the rulebook in effect, if it has edition 2.
     pub(crate) declarations: Option<Declarations>,
+    pub(crate) eras: Eras,
     pub(crate) totals: Totals,
 }
 
@@ -165,20 +167,13 @@ impl Spaces {
         self.insert(space, payer);
     }
 
-    /// Reads the declarations of the rulebook in effect.
+    /// Reads the declarations of all rulebooks, and the progress of the totals in effect.
     pub(crate) fn load_declarations(&mut self, tree: &Tree) -> Result<(), ReadError> {
-        let Some(body) = tree.get(&rows::row(rows::ENTRY, DECLARATIONS.as_bytes())) else {
-            return Ok(());
-        };
-
-        let value = rows::Head::from_body(&body)?
-            .version
-            .value
-            .unwrap_or_default();
-        let (declarations, _) =
-            Declarations::from_value(&value).or(Err(unknown("row", rows::ENTRY)))?;
-        self.totals = Totals::load(declarations.totals(), tree)?;
-        self.declarations = Some(declarations);
+        self.eras = Eras::load(tree)?;
+        self.declarations = self.eras.newest().cloned();
+        if let Some(declarations) = &self.declarations {
+            self.totals = Totals::load(declarations.totals(), tree)?;
+        }
         Ok(())
     }
 

@@ -19,6 +19,7 @@ use consortium_application::read::{ReadError, unknown};
 use super::draft::Draft;
 use crate::encoding::cells::{Amounts, Shares};
 use crate::encoding::fields::fields_of;
+use crate::encoding::references::Reference;
 use crate::encoding::rows::{self, ENTRY, Head, TOTAL_NUMBER, Version};
 use crate::encoding::totals::{
     INCOMPLETE_TOTALS, Measure, Progress, TOTAL_PREFIX_BYTES, Total, progress_key, total_prefix,
@@ -148,6 +149,19 @@ impl Totals {
         &all[end - count..end]
     }
 
+    /// Returns the counts of the references to the space of `key`, each with its reference.
+    pub(crate) fn referring_to(&self, key: &[u8]) -> Vec<(Arc<Kept>, Reference)> {
+        let mut found = Vec::new();
+        for kept in self.declared.iter() {
+            if let Measure::References(reference) = &kept.total.measure
+                && key.starts_with(&reference.target)
+            {
+                found.push((Arc::clone(kept), reference.clone()));
+            }
+        }
+        found
+    }
+
     pub(crate) fn incomplete(&self) -> &Arc<BTreeMap<Bytes, Progress>> {
         &self.incomplete
     }
@@ -217,7 +231,16 @@ impl Totals {
             let before = old.as_deref().and_then(measure);
             let after = new.as_deref().and_then(measure);
             let effects = match &kept.total.measure {
-                Measure::Cells(_) if !is_counted => continue,
+                Measure::Cells(_) | Measure::References(_) if !is_counted => continue,
+                Measure::References(reference) => {
+                    let before = reference.groups(old.as_deref().unwrap_or_default());
+                    let after = reference.groups(new.as_deref().unwrap_or_default());
+                    for group in before.symmetric_difference(&after) {
+                        shifts.add(kept, group, if after.contains(group) { 1 } else { -1 });
+                        count += 1;
+                    }
+                    continue;
+                }
                 Measure::Cells(cells) => {
                     let mut shares = Shares::new();
                     for (fields, sign) in [(&old, -1), (&new, 1)] {

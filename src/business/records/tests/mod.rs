@@ -14,6 +14,7 @@ mod governance;
 mod lookahead;
 mod past;
 mod proofs;
+mod protections;
 mod quotas;
 mod reads;
 mod removals;

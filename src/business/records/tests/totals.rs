@@ -291,7 +291,7 @@ impl Model {
                     assert_eq!(figures, self.recount(true, condition.is_some()));
                 }
                 Measure::Count { .. } => assert_eq!(figures, self.recount(false, true)),
-                Measure::Cells(_) => unreachable!("format 6 has no cells"),
+                Measure::Cells(_) | Measure::References(_) => unreachable!("format 6 has neither"),
                 Measure::Writes { .. } => {
                     for group in &changed {
                         let before = previous.get(total).map(|all| all.get(group).unwrap_or(&0));

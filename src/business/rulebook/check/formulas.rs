@@ -1,12 +1,12 @@
 //! Refuses a formula that drops a remainder, and warns of computed fields whose readers or decimal
-//! places are probably not what is intended.
+//! places are probably not what is intended, or that make an optional field required.
 
 use consortium_rules::warnings::DROPS_REMAINDER;
 
 use super::tokens::{is_number, is_word, tokens};
 use super::{Finding, Report};
 use crate::book::Rulebook;
-use crate::derive::Formula;
+use crate::derive::{Formula, Names};
 use crate::field::{Derivation, Field};
 use crate::kind::Form;
 use crate::space::Space;
@@ -30,6 +30,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         let warnings = [
             other_readers(book, field, formula),
             missing_round(book, field, formula),
+            untested_optional(book, space, field),
         ];
         for warning in warnings.iter().flatten() {
             report
@@ -84,6 +85,31 @@ fn missing_round(book: &Rulebook, field: &Field, formula: &Formula) -> Option<St
     Some(format!(
         "the formula of {} can give more than {allowed} decimal places, and such a record would be \
          refused. Use round(..., {allowed})",
+        field.name
+    ))
+}
+
+fn untested_optional(book: &Rulebook, space: &Space, field: &Field) -> Option<String> {
+    const OPERATORS: [&str; 9] = ["+", "-", "*", "/", "%", "<", "<=", ">", ">="];
+
+    let Some(Derivation::Computed(source)) = &field.derivation else {
+        return None;
+    };
+    let names = Names {
+        spaces: book.spaces(),
+        zone: "",
+    };
+    let uses = names.optional_uses(source, space);
+
+    let is_tested = |path: &str| {
+        let mut own = uses.iter().filter(|each| each.path == path);
+        own.any(|each| each.test.is_some() || each.is_beside(&["==", "!="]))
+    };
+    let mut operands = uses.iter().filter(|each| each.is_beside(&OPERATORS));
+    let path = operands.find(|each| !is_tested(each.path))?.path;
+    Some(format!(
+        "the formula of {} would refuse a record without the optional field {path}. Write \
+         ({path} == null ? 0 : {path}), or make the field required",
         field.name
     ))
 }

@@ -12,7 +12,7 @@ mod private_keys;
 mod private_rules;
 mod rules;
 mod shapes;
-mod tokens;
+pub(crate) mod tokens;
 mod types;
 
 use std::fmt;

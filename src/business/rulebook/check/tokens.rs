@@ -5,7 +5,7 @@ use std::ops::Range;
 const PAIRS: [&str; 6] = ["&&", "||", "==", "!=", "<=", ">="];
 
 /// Returns the position of each token, or `None` if the text is not understood.
-pub(super) fn tokens(source: &str) -> Option<Vec<Range<usize>>> {
+pub(crate) fn tokens(source: &str) -> Option<Vec<Range<usize>>> {
     let mut tokens = Vec::new();
     let mut rest = source.trim_start();
     while !rest.is_empty() {
@@ -22,17 +22,17 @@ pub(super) fn tokens(source: &str) -> Option<Vec<Range<usize>>> {
     Some(tokens)
 }
 
-pub(super) fn is_string(text: &str) -> bool {
+pub(crate) fn is_string(text: &str) -> bool {
     let text = text.strip_prefix(['r', 'R']).unwrap_or(text);
     text.starts_with(['"', '\''])
 }
 
-pub(super) fn is_number(text: &str) -> bool {
+pub(crate) fn is_number(text: &str) -> bool {
     let text = text.strip_prefix('.').unwrap_or(text);
     text.starts_with(|first: char| first.is_ascii_digit())
 }
 
-pub(super) fn is_word(character: char) -> bool {
+pub(crate) fn is_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }
 

@@ -185,7 +185,8 @@ impl<'a> Names<'a> {
     }
 
     fn computation(self, source: &str, space: &'a Space) -> Result<Expanded, String> {
-        let expanded = self.expand(source, space, Purpose::Formula)?;
+        let source = self.with_absent_as_null(source, space);
+        let expanded = self.expand(&source, space, Purpose::Formula)?;
 
         // Writers, members and readers evaluate it at different times, and must get one result.
         if let Some(name) = expanded.built_in.first() {

@@ -11,6 +11,7 @@
 //! - A value that is computed from a private one has no further reader, unless the rulebook states
 //!   its readers. Enforced by `infer_readers`.
 
+mod absence;
 pub(crate) mod cells;
 mod complete;
 mod formulas;

@@ -126,7 +126,8 @@ impl Reader<'_> {
     /// Compiles `item` as the argument of the function `conversion`, which can be empty.
     fn expression(&mut self, item: Item<'_>, conversion: &str) -> Result<Expression, Error> {
         let source = item.string()?.trim_ascii();
-        let expanded = self.names.expand(source, self.space, Purpose::Formula);
+        let formula = self.names.with_absent_as_null(source, self.space);
+        let expanded = self.names.expand(&formula, self.space, Purpose::Formula);
         let expanded = expanded.map_err(|flaw| item.error(&flaw))?;
 
         // A desk must know all inputs, in order to check rights and to notice changes.

@@ -101,12 +101,16 @@ impl Reader<'_> {
         if !readers.is_empty() && self.is_in_lines {
             return Err(item.error("a field of a line cannot have readers: give them to the list"));
         }
-        let is_erasable = table.flag("erasable")?;
-        if is_erasable && readers.is_empty() {
-            return Err(item.error("only a private field can be erasable: add readers"));
-        }
 
         let kind = self.kind(item, &table)?;
+        let is_erasable = table.flag("erasable")?;
+        let has_erasable_content = is_erasable && readers.is_empty();
+        if has_erasable_content && kind != Kind::Document {
+            return Err(
+                item.error("only a private field can be erasable, or a document: add readers")
+            );
+        }
+
         let derivation = derived::derivation(&table, &kind)?;
         if derivation.is_some() && self.is_in_lines {
             return Err(item.error("a field of a line cannot be computed or have a default"));
@@ -116,7 +120,8 @@ impl Reader<'_> {
             companies: self.companies(table.get("type")),
             states_readers: !readers.is_empty() || table.flag("public")?,
             readers,
-            is_erasable,
+            is_erasable: is_erasable && !has_erasable_content,
+            has_erasable_content,
             derivation,
             is_optional: table.flag("optional")?,
             is_fixed,

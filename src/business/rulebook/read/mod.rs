@@ -73,6 +73,7 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         "labels",
         "spaces",
         "case_state",
+        "pinned",
     ])?;
 
     let edition = top.read("edition", edition)?.unwrap_or_default();
@@ -82,8 +83,12 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         return Err(items[index].key_error(&reason));
     }
 
-    let zone = top.read("time_zone", time_zone::rule)?;
-    let zone = zone.unwrap_or_else(|| time_zone::UTC.into());
+    let pins = Table(top.entries("pinned")?).only(&["time_zone", "absent_is_null"])?;
+    for space in &mut spaces {
+        space.takes_absent_for_null = pins.flag("absent_is_null")?;
+    }
+
+    let (zone, named_zone) = time_zone::read(&top, &pins)?;
     derived::link(&items, &mut spaces, edition, &zone)?;
 
     let has_partners = top.flag("partners")?;
@@ -111,6 +116,7 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         edition,
         title: top.read("title", Item::prose)?,
         time_zone: top.read("time_zone", Item::prose)?,
+        named_zone,
         case_state: case_state.unwrap_or_default(),
         labels: labels::Siblings::new(&members).all(&top)?,
         members,

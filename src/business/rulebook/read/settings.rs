@@ -115,6 +115,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         formulas: Vec::new(),
         company_groups: Arc::default(),
         is_deletable: true,
+        takes_absent_for_null: false,
         cases: Vec::new(),
         line: item.key_error("").line,
         rule_lines: Vec::new(),

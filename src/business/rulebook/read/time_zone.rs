@@ -1,48 +1,54 @@
 //! Reads the time zone in which a rulebook's dates are meant.
 
 use consortium_rules::unstable::is_time_zone;
+use toml::de::DeTable;
 
-use super::item::Item;
+use super::item::{Item, Table};
+use super::normalized;
 use crate::error::Error;
+use crate::zones::{NamedZone, UTC, unpinned_rule};
 
-/// The rule of a rulebook that names no zone.
-pub(super) const UTC: &str = "UTC0";
+impl NamedZone {
+    /// Like [`Rulebook::named_zone`](crate::Rulebook::named_zone), without compiling `text`.
+    pub fn of_text(text: &str) -> Option<Self> {
+        let text = &normalized(text);
+        let document = DeTable::parse(text).ok()?;
+        let top = Table::new(text, document.get_ref());
+        let pins = Table(top.entries("pinned").ok()?);
+        read(&top, &pins).ok()?.1
+    }
+}
 
-const ZONES: &str = include_str!("time_zones.txt");
-
-/// Returns the zone as a rule of the POSIX variable `TZ`, which is what the ledger's rules take.
-pub(super) fn rule(item: Item<'_>) -> Result<String, Error> {
+/// Returns the zone as a rule of the POSIX variable `TZ`, which is what the ledger's rules take,
+/// and with its name if the file gives one.
+pub(super) fn read(
+    top: &Table<'_>,
+    pins: &Table<'_>,
+) -> Result<(String, Option<NamedZone>), Error> {
+    let Some(item) = top.get("time_zone") else {
+        return Ok((UTC.into(), None));
+    };
     let name = item.string()?;
-    if let Some((rule, _)) = named_zones().find(|(_, known)| *known == name) {
-        return Ok(rule.into());
-    }
-    if is_time_zone(name) && (name.contains(',') || name.starts_with('<')) {
-        return Ok(name.into());
-    }
 
     // POSIX would take "UTC+2" for two hours behind UTC, so a fixed offset needs its long form.
-    Err(item.must_be(
-        "a zone such as \"Europe/London\", or a rule of the variable TZ such as \
-         \"GMT0BST,M3.5.0/1,M10.5.0\" or \"<+02>-2\"",
-    ))
-}
-
-/// Returns each rule with the name of a zone that follows it.
-fn named_zones() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let lines = ZONES.lines().filter(|line| !line.starts_with('#'));
-    lines.flat_map(|line| {
-        let (rule, names) = line.split_once(' ').expect("a rule must have a zone");
-        names.split(' ').map(move |name| (rule, name))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn every_named_zone_has_a_valid_rule() {
-        assert!(super::named_zones().count() > 400);
-        for (rule, name) in super::named_zones() {
-            assert!(super::is_time_zone(rule), "{name}");
-        }
+    if is_time_zone(name) && (name.contains(',') || name.starts_with('<')) {
+        return Ok((name.into(), None));
     }
+
+    // A pin also serves a release whose database does not have the name yet.
+    let rule = pins
+        .read("time_zone", Item::string)?
+        .or_else(|| unpinned_rule(name));
+    let Some(rule) = rule.filter(|rule| is_time_zone(rule)) else {
+        return Err(item.must_be(
+            "a zone such as \"Europe/London\", or a rule of the variable TZ such as \
+             \"GMT0BST,M3.5.0/1,M10.5.0\" or \"<+02>-2\"",
+        ));
+    };
+
+    let zone = NamedZone {
+        name: name.into(),
+        rule: rule.into(),
+    };
+    Ok((rule.into(), Some(zone)))
 }

@@ -9,7 +9,9 @@ mod editions;
 mod files;
 mod finished;
 mod large_sets;
+mod pins;
 mod private;
+mod protections;
 mod types;
 
 use crate::{Report, Rulebook};

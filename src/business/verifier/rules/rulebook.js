@@ -5,6 +5,7 @@
 // know could add or change a rule, so such a rulebook is marked as not understood.
 
 import { bytes, unhex } from "../../../../clients/javascript/bytes.js";
+import { withAbsentAsNull } from "./absence.js";
 import { expand } from "./names.js";
 import { inferReaders } from "./readers.js";
 import { byBytes } from "./values.js";
@@ -51,7 +52,7 @@ export const SETTINGS = new Set(
   description owner writers readers prefix prefix_hex hide_keys forgettable mode deletable
   keep_versions keep_for key fields totals rules cases label columns sums amount actions finished
   type one_of refers_to lines places optional fixed erasable computed default public unit multiline
-  sum count by where per`.split(/\s+/),
+  sum count by where per pinned absent_is_null`.split(/\s+/),
 );
 
 /** @template {{name: string}} T @param {T[]} items @param {string} wanted */
@@ -64,14 +65,15 @@ export const isPrivate = (value) => Boolean(value?.readers.length);
 export const groupOf = ({ readers, settings }) =>
   readers.join() + (settings.erasable ? ",erasable" : "");
 
-/** @param {any} file The parsed TOML. @param {string} zones The program's table of time zones. */
+/** @param {any} file The parsed TOML. @param {string} zones The table for a text without a pin. */
 export function readRulebook(file, zones) {
   const edition = Number(file.edition ?? 1);
   const hasShortNames = edition > 1;
   const groups = new Map(Object.entries(file.groups ?? {}));
   for (const settings of Object.values(file.spaces ?? {})) replaceGroups(settings, groups);
   const spaces = Object.entries(file.spaces ?? {}).map((space) => readSpace(space, groups));
-  const tables = [file];
+  const { pinned = {} } = file;
+  const tables = [file, pinned];
   for (const space of spaces) {
     if (hasShortNames) followReferences(space);
     tables.push(space.settings, ...Object.values(space.settings.totals ?? {}));
@@ -87,12 +89,14 @@ export function readRulebook(file, zones) {
     const declared = Object.entries(space.settings.totals ?? {});
     space.totals = declared.map((total) => readTotal(total, space, spaces));
   }
-  for (const space of spaces) readFormulas(space);
+  const nullable = pinned.absent_is_null ? optionalNames(spaces) : [];
+  for (const space of spaces) readFormulas(space, nullable);
   inferReaders(spaces);
 
   const name = file.time_zone ?? "UTC0";
   const lines = zones.split("\n").map((line) => line.split(" "));
-  const [zone] = lines.find((words) => words[0] !== "#" && words.includes(name)) ?? [name];
+  const [unpinned] = lines.find((words) => words[0] !== "#" && words.includes(name)) ?? [name];
+  const zone = /[,<]/.test(name) ? name : (pinned.time_zone ?? unpinned);
   const isUnderstood = edition <= 2 && tables.flatMap(Object.keys).every((n) => SETTINGS.has(n));
   const members = file.partners ? undefined : membersOf(file, spaces);
   return { spaces, zone, members, hasShortNames, isUnderstood };
@@ -179,12 +183,22 @@ function readTotal([name, { sum, count, by, where = {}, per = [] }], space, spac
   return { name, readers: [], source, reference, summed, condition, inputs };
 }
 
-/** @param {Space} space */
-function readFormulas(space) {
+/** Returns the names of all optional fields, also in lines. @param {Space[]} spaces */
+function optionalNames(spaces) {
+  const fields = spaces.flatMap((space) => space.fields);
+  const all = [...fields, ...fields.flatMap(({ columns }) => columns)];
+  return all.filter(({ settings }) => settings.optional).map(({ name }) => name);
+}
+
+/** @param {Space} space @param {string[]} nullable The fields for which absent means null. */
+function readFormulas(space, nullable) {
   for (const field of space.fields) {
     const { computed, fixed, optional } = field.settings;
     field.isKept = space.isOnce || field.isInKey || (fixed && !optional);
-    if (computed) field.formula = expand(computed, space, { isFormula: true });
+    if (!computed) continue;
+
+    const formula = expand(computed, space, { isFormula: true });
+    field.formula = { ...formula, node: withAbsentAsNull(formula.node, nullable) };
   }
 
   // A formula can use a later field, and each pass settles at least one more.

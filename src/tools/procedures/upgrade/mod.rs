@@ -68,15 +68,23 @@ pub async fn require_format(ledger: &Ledger, needed: u8) -> Result<LedgerRules, 
 
 /// Returns whether the ledger has a format on which this program writes.
 pub async fn is_writable(ledger: &Ledger) -> Result<bool, RequestError> {
-    if ledger.need_genesis()?.rules().has(Feature::Editions) {
-        return Ok(true);
+    let feature = Feature::Editions;
+    Ok(rules_as_to(ledger, feature).await?.has(feature))
+}
+
+/// Returns rules that have `feature` exactly if the ledger has it now. They are those of the
+/// genesis file if that suffices, which needs no request.
+pub async fn rules_as_to(ledger: &Ledger, feature: Feature) -> Result<LedgerRules, RequestError> {
+    let first = ledger.need_genesis()?.rules();
+    if first.has(feature) {
+        return Ok(first);
     }
 
     // The format has no proof, and one member must not be able to switch off our safeguards.
     let ask = async |api: Api, limit| api.upgrade(limit).await;
     let is_same = |a: &UpgradeStatus, b: &UpgradeStatus| a.rules == b.rules;
     let status = ledger.agreed(ask, |status| status.height, is_same).await?;
-    Ok(status.rules.has(Feature::Editions))
+    Ok(status.rules)
 }
 
 /// Fails with [`NeedsUpgrade`] unless the ledger [`is_writable`].

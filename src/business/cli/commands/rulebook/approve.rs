@@ -13,6 +13,7 @@ use consortium_cli::shell::terminal;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_procedures::home::Home;
 use consortium_records::{OpenRulebook, Who};
+use consortium_rulebook::unpinned;
 use serde_json::json;
 
 use crate::commands::rulebook::check;
@@ -65,7 +66,7 @@ pub(super) async fn approve(
     let (Named::File(text), Some(current)) = (&named, current) else {
         return Err(named.not_found());
     };
-    if current.text != *text {
+    if unpinned(&current.text) != unpinned(text) {
         return Err(named.not_found());
     }
 

@@ -6,7 +6,7 @@ use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::terminal;
-use consortium_rulebook::{Finding, Report, Rulebook};
+use consortium_rulebook::{Finding, Report, Rulebook, pinned};
 use serde_json::{Value, json};
 
 use crate::shared::rules::file;
@@ -22,7 +22,7 @@ pub(super) fn read(path: &Path) -> Result<(String, Rulebook), Failure> {
         text.push('\n');
     }
 
-    match Rulebook::parse(&text) {
+    match Rulebook::parse(&pinned(&text)) {
         Ok(book) => Ok((text, book)),
         Err(error) => {
             let what = file::marked(path, &text, error.line, error.column, &error);

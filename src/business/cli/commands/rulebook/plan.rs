@@ -8,6 +8,7 @@ use consortium_cli::shell::next_step::{next, on_ledger};
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Output, short};
 use consortium_records::OpenRulebook;
+use consortium_rulebook::unpinned;
 
 use crate::commands::rulebook::check;
 use crate::shared::explain::{Explain, Explained};
@@ -34,7 +35,7 @@ impl Named {
 
     pub(super) fn matches(&self, open: &OpenRulebook) -> bool {
         match self {
-            Self::File(text) => open.proposal.text == *text,
+            Self::File(text) => unpinned(&open.proposal.text) == unpinned(text),
             Self::Id(start) => open.id.to_string().starts_with(start),
         }
     }

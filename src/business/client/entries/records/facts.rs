@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_engine_client::unstable::in_doubt;
 use consortium_records::{Condition, Who};
-use consortium_rulebook::Group;
+use consortium_rulebook::{Group, Space};
 use futures_util::future::try_join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -104,7 +104,7 @@ impl Opening {
             {
                 self.current(&key, None).await?
             }
-            None => Box::pin(self.current_with_erasures(&key)).await?,
+            None => Box::pin(self.current_with_erasures(&key, space)).await?,
         };
 
         current.set_aside_former_fields(space);
@@ -115,7 +115,7 @@ impl Opening {
         Ok((key, current))
     }
 
-    async fn current_with_erasures(&self, key: &Bytes) -> Result<Current, Error> {
+    async fn current_with_erasures(&self, key: &Bytes, space: &Space) -> Result<Current, Error> {
         let known = self.ledger.facts.as_ref();
         let known = known.and_then(|facts| facts.erasures.get(key).copied());
         let erasures = async {
@@ -130,9 +130,46 @@ impl Opening {
         // A value that was read before the count may be one that the count includes as erased.
         if erasures > 0 {
             current = Self::new(&self.ledger).current(key, None).await?;
+            current.renamed_fields = self.renamed_fields(key, space).await?;
         }
         current.erasures = erasures;
         Ok(current)
+    }
+
+    /// Returns the fields that were declared after the last erasure of `key`, if a field that was
+    /// erasable then no longer is. The members check the same for public fields.
+    async fn renamed_fields(&self, key: &Bytes, space: &Space) -> Result<Vec<String>, Error> {
+        let is_erasable = |name: &String| space.field(name).is_some_and(|field| field.is_erasable);
+        if self
+            .ledger
+            .ever_erasable(key)
+            .await?
+            .iter()
+            .all(is_erasable)
+        {
+            return Ok(Vec::new());
+        }
+
+        let Some(erasure) = self.ledger.last_erasure(key).await? else {
+            return Ok(Vec::new());
+        };
+        let book = self
+            .ledger
+            .rulebook_before((erasure.time_us, erasure.height))
+            .await?;
+        let Some(then) = book.as_ref().and_then(|(_, book)| book.space_of(key)) else {
+            return Ok(Vec::new());
+        };
+
+        let mut erased = then.fields.iter().filter(|field| field.is_erasable);
+        if erased.all(|field| is_erasable(&field.name)) {
+            return Ok(Vec::new());
+        }
+        let names = space.fields.iter().map(|field| &field.name);
+        Ok(names
+            .filter(|name| then.field(name).is_none())
+            .cloned()
+            .collect())
     }
 }
 

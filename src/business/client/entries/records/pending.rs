@@ -41,6 +41,8 @@ pub(super) struct Current {
     pub(super) block: Block,
     /// The count of its erasures.
     pub(super) erasures: u64,
+    /// The fields that may be new names for the erased ones.
+    pub(super) renamed_fields: Vec<String>,
     /// Its breach, unless that has been corrected.
     pub(super) dispute: Option<Dispute>,
 }

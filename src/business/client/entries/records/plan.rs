@@ -261,7 +261,22 @@ impl Planner<'_> {
         split: &Split,
     ) -> Result<Option<(Bytes, Condition)>, Error> {
         let count_key = erasure_count_key(key);
-        if split.parts.is_empty() || self.stated.contains_key(&count_key) {
+        if self.stated.contains_key(&count_key) {
+            return Ok(None);
+        }
+
+        let is_first_value = |name: &&String| {
+            split.record.fields.filled(name).is_some()
+                && current.record.fields.filled(name).is_none()
+        };
+        if let Some(name) = current.renamed_fields.iter().find(is_first_value) {
+            return Err(Error::Erased {
+                key: key.clone(),
+                field: name.clone(),
+            });
+        }
+
+        if split.parts.is_empty() {
             return Ok(None);
         }
         if let Some(earlier) = &self.stated_earlier {
