@@ -9,6 +9,7 @@ pub use super::encoding::declarations::{
 };
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
 pub use super::encoding::guards::guarded_acceptance;
+pub use super::encoding::numbers::{numbered_keys, split_open_key};
 pub use super::encoding::protections::{DeclaredGroup, Protection};
 pub use super::encoding::reader_operations::successor_name;
 pub use super::encoding::references::Reference;

@@ -18,6 +18,8 @@ inventory::submit!(Wording {
 pub(crate) const TRANSACT: Kind = Kind::Worded(|result| match result {
     // A put that declares a size class is sent as a transaction.
     [0 | 1] => outcome::success(Kind::Put, result),
+    // The members have assigned these numbers.
+    _ if result.starts_with(b"numbers ") => Some(outcome::reason(result)),
     _ => count_effects(str::from_utf8(result).ok()?),
 });
 

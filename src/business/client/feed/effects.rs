@@ -70,7 +70,7 @@ impl Interest {
         }
 
         Some(match Operation::from_bytes(&bytes).ok()? {
-            Operation::Transact(transaction) => writes(base, transaction),
+            Operation::Transact(transaction) => writes(base, transaction.numbered(&result)?),
             Operation::Update(update) => writes(base, update.resolve(&result)?),
             Operation::Forget(key) => match record_of_part(&key) {
                 Some(record) => {

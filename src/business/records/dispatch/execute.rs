@@ -55,7 +55,9 @@ impl Step<'_, '_> {
         self.check_governed(&operation)?;
 
         match operation {
-            Operation::Transact(transaction) => return self.transact(transaction),
+            Operation::Transact(transaction) => {
+                return self.with_numbers(transaction, Self::transact);
+            }
             Operation::CreateSpace(prefix, rules) => self.create_space(prefix, rules)?,
             Operation::ClaimSpace(prefix, rules) => self.claim_space(prefix, rules)?,
             Operation::ChangeSpace(prefix, change) => {
@@ -104,7 +106,10 @@ impl Step<'_, '_> {
             Operation::Accept(id, transaction) => {
                 return self.accept(&id, Update::new(transaction, Vec::new()));
             }
-            Operation::Update(update) => return self.update(update),
+            Operation::Update(Update { transaction, sets }) => {
+                let update = |step: &mut Self, all| step.update(Update::new(all, sets));
+                return self.with_numbers(transaction, update);
+            }
             Operation::AcceptUpdate(id, update) => return self.accept(&id, update),
             Operation::Reject(id) => self.reject(&id)?,
             Operation::Forget(key) => self.forget(&key)?,

@@ -20,6 +20,7 @@ mod json_terms;
 mod json_transaction;
 mod json_update;
 mod key_access;
+pub(super) mod numbers;
 pub(super) mod operation;
 pub(super) mod paid;
 mod parameters;

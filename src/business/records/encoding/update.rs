@@ -196,7 +196,7 @@ impl Update {
         let result = Bytes::copy_from_slice(result);
         let mut values = result.split(|byte| *byte == SEPARATOR).skip(1);
 
-        let mut resolved = self.transaction.clone();
+        let mut resolved = self.transaction.clone().numbered(&result)?;
         for key in self.records() {
             resolved = resolved.put(key.clone(), result.slice_ref(values.next()?));
         }

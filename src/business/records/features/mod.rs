@@ -15,6 +15,7 @@ mod erasures;
 mod field_spaces;
 mod governance;
 mod history;
+mod numbers;
 mod protections;
 pub(super) mod removals;
 pub(super) mod reserved;

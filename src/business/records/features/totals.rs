@@ -103,6 +103,9 @@ impl Step<'_, '_> {
         if totals.is_empty() {
             return Ok(());
         }
+        if new.is_some() {
+            self.check_stated_number(key)?;
+        }
 
         let bytes = old.unwrap_or_default().len() + new.unwrap_or_default().len();
         let mut work = reading_work(bytes, totals.len());

@@ -362,6 +362,53 @@ fn random_operation(rng: &mut ChaCha8Rng) -> Vec<u8> {
 }
 
 #[test]
+fn the_members_number_records_and_nobody_ends_a_sequence() {
+    const OPEN: &str = "moves/HQ/1/{n}";
+    let put = |key: &'static str| Transaction::default().put(key, r#"{"n":null,"to":"a"}"#);
+    let mut ledger = Ledger::of(7, Records::new());
+    let declared = ledger.declare_over_moves(&[over_moves(Measure::Highest)]);
+    assert!(declared.starts_with("done"), "{declared}");
+    ledger.complete_totals();
+
+    // The writes of one block get consecutive numbers, and one that fails uses none.
+    let unmet = put(OPEN).only_if("moves/other", Condition::Version(9));
+    let writes = [put(OPEN), unmet, put(OPEN), put("moves/HQ/2/{n}")];
+    let writes = writes.map(|all| ("bob", Operation::Transact(all).to_bytes().unwrap()));
+    let results = Vec::from_iter(ledger.block(&writes).into_iter().map(|done| done.bytes));
+    let unmet = "condition 0 does not hold";
+    assert_eq!(
+        results,
+        ["numbers 0=1;", unmet, "numbers 0=2;", "numbers 0=1;"]
+    );
+    let second = ledger.newest("moves/HQ/1/2").unwrap().value.unwrap();
+    assert_eq!(second, r#"{"n":2,"to":"a"}"#);
+
+    for (all, expected) in [
+        (put("moves/HQ/1/3").put(OPEN, "{}"), "done: numbers 1=4;"),
+        (Transaction::default().put(OPEN, "text"), "unmet"),
+        (put("moves/HQ/1/9223372036854775807"), "reserved"),
+        (put("moves/HQ/1/1000000000000000"), "reserved"),
+        (put("moves/HQ/1/999999999999999"), "done"),
+        (put(OPEN), "done: numbers 0=1000000000000000;"),
+        (put("moves/HQ/1/1000000000000001"), "done"),
+    ] {
+        let result = ledger.result("bob", &Operation::Transact(all));
+        assert!(result.starts_with(expected), "{result}");
+    }
+
+    let set = FieldSet::new(["moves/HQ/1/1"], r#"{"to":"b"}"#);
+    let update = Update::new(put("moves/HQ/2/{n}"), vec![set]);
+    let signed = Operation::Update(update.clone()).to_bytes().unwrap();
+    let result = ledger.block(&[("bob", signed)]).remove(0).bytes;
+    let changes = update.resolve(&result).unwrap().changes;
+    assert_eq!(changes[0].0, "moves/HQ/2/2");
+    for (key, value) in changes {
+        let stored = ledger.newest(str::from_utf8(&key).unwrap()).unwrap();
+        assert_eq!(stored.value, value);
+    }
+}
+
+#[test]
 fn totals_equal_a_recount_after_every_block() {
     for seed in 0..consortium_testing::tiered(2, 40) {
         println!("seed {seed}");

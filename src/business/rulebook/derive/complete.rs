@@ -94,6 +94,37 @@ impl Space {
     ///
     /// Returns what is needed or wrong.
     pub fn complete(&self, write: &PrivateWrite) -> Result<Completed, Incomplete> {
+        self.complete_without(write, None)
+    }
+
+    /// Like [`Space::complete`] for a new record, but leaves its [`Space::open_field`] to the
+    /// members. That field is `null`, and the key ends with its name in braces.
+    ///
+    /// # Errors
+    ///
+    /// Returns what is needed or wrong.
+    pub fn complete_open(&self, write: &PrivateWrite) -> Result<Completed, Incomplete> {
+        self.complete_without(write, self.open_field())
+    }
+
+    /// Returns the field with `default = "next"`, if the members can fill it in. They cannot if the
+    /// writer needs the number, for a formula or because encrypted parts are bound to their key.
+    pub fn open_field(&self) -> Option<&str> {
+        let mut fields = self.fields.iter();
+        let field = fields.find(|field| field.derivation == Some(Derivation::Next))?;
+        let name = field.name.as_str();
+
+        let mut formulas = self.formulas.iter();
+        let is_input = formulas.any(|formula| formula.own_inputs().contains(&name));
+        let is_public = !self.has_private_fields() && self.private_rules.is_empty();
+        (is_public && !is_input).then_some(name)
+    }
+
+    fn complete_without(
+        &self,
+        write: &PrivateWrite,
+        open_field: Option<&str>,
+    ) -> Result<Completed, Incomplete> {
         let (stated, _) = open(&write.new);
         let View::Value { json, .. } = &write.new else {
             return Err(invalid(None, "the value must be a JSON object".into()));
@@ -113,22 +144,31 @@ impl Space {
             hidden,
         };
         for formula in &self.formulas {
-            record.derive(formula)?;
+            if open_field == Some(formula.field.as_str()) {
+                record.new.set(&formula.field, "null");
+            } else {
+                record.derive(formula)?;
+            }
         }
 
         let position = |name: &str| self.fields.iter().position(|field| field.name == name);
         record.new.0.sort_by_key(|(name, _)| position(name));
         let key = match &self.key {
             Some(template) if write.key == self.prefix => {
-                let key = template.build(|name| record.new.in_key(name));
+                let key = template.build(|name| {
+                    let open = (open_field == Some(name)).then(|| format!("{{{name}}}"));
+                    open.or_else(|| record.new.in_key(name))
+                });
                 key.ok_or_else(|| invalid(None, format!("the key must be {template}")))?
             }
             Some(_) | None => write.key.clone(),
         };
 
         let json = record.new.to_json();
-        let is_hidden = |field: &Field| record.hidden.contains(&field.name);
-        self.check_partly(&key, &json, &is_hidden)
+        let is_unknown = |field: &Field| {
+            record.hidden.contains(&field.name) || open_field == Some(field.name.as_str())
+        };
+        self.check_partly(&key, &json, &is_unknown)
             .map_err(Incomplete::Invalid)?;
         Ok(Completed { key, json })
     }

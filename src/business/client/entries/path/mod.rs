@@ -20,10 +20,12 @@ mod keyring;
 mod steps;
 mod turns;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
+use consortium_engine_client::unstable::lock;
+use consortium_records::unstable::numbered_keys;
 
 use self::batch::Queue;
 pub(super) use self::facts::BatchFacts;
@@ -40,6 +42,9 @@ pub(super) struct Path {
     queue: Arc<Queue>,
     /// The order of the writes of each key.
     records: Turns,
+    /// The order of the writes that state the next number of one sequence themselves.
+    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
+    sequences: Turns,
     /// The order of the writes that have lost a race for one key, such as the counter of a total.
     races: Turns,
 }
@@ -73,12 +78,16 @@ struct Attempt {
     round: Round,
     /// Whether an earlier write of one of its keys is still under way.
     is_behind: bool,
+    /// Its place in the lines of its sequences, which only the rulebook can name.
+    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
+    sequence_turn: Arc<Mutex<Option<Turn>>>,
 }
 
 /// How an attempt has ended, unless it has failed.
 enum Outcome {
     Executed(Executed),
-    /// Nothing was sent, because the write would be built from a record that is about to change.
+    /// Nothing was sent, because the write would be built from a record or a highest number that is
+    /// about to change.
     Behind,
     /// Nothing was sent, because its dry run has found that it would lose a race.
     WouldLose {
@@ -120,6 +129,17 @@ impl Request {
     /// Writes the request, and returns its result.
     #[crate::compiled_once]
     pub(super) async fn execute(self) -> Result<Executed, Error> {
+        let mut executed = self.execute_once().await?;
+        if let Some(result) = &executed.submitted.result
+            && result.code == 0
+            && let Some(result) = result.encoding.read(&result.value)
+        {
+            executed.keys = numbered_keys(executed.keys, &result);
+        }
+        Ok(executed)
+    }
+
+    async fn execute_once(self) -> Result<Executed, Error> {
         let request = Arc::new(self);
         let Request {
             entries, operation, ..
@@ -162,8 +182,12 @@ impl Request {
 /// `round`, and leaves that at the round in which it has ended.
 async fn rounds(request: &Arc<Request>, round: &mut Round) -> Result<Executed, Error> {
     let path = &request.entries.writer()?.path;
-    let mut turn = path.records.join(changed_keys(&request.operation));
-    let mut race: Option<Turn<'_>> = None;
+
+    // A key that is only a space's prefix stands for a new record, which no other write has.
+    let keys = changed_keys(&request.operation).into_iter();
+    let mut turn = path.records.join(keys.filter(|key| !key.ends_with(b"/")));
+    let sequence_turn: Arc<Mutex<Option<Turn>>> = Arc::default();
+    let mut race: Option<Turn> = None;
     let mut lost_trials = 0;
 
     loop {
@@ -171,11 +195,17 @@ async fn rounds(request: &Arc<Request>, round: &mut Round) -> Result<Executed, E
             request: Arc::clone(request),
             round: *round,
             is_behind: turn.is_behind(),
+            sequence_turn: Arc::clone(&sequence_turn),
         };
         let contested = match path.queue.run(attempt).await? {
             Outcome::Executed(executed) => return Ok(executed),
             Outcome::Behind => {
                 turn.wait().await;
+                let joined = lock(&sequence_turn).take();
+                if let Some(mut joined) = joined {
+                    joined.wait().await;
+                    *lock(&sequence_turn) = Some(joined);
+                }
                 continue;
             }
             Outcome::WouldLose { refusal, contested } => {

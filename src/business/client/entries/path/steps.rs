@@ -167,9 +167,21 @@ async fn plan(built: Built) -> Result<Step, Error> {
         request,
         round,
         is_behind,
+        sequence_turn,
     } = &built.attempt;
     if *is_behind {
         return Ok(Step::End(Outcome::Behind));
+    }
+
+    let operation = built.checked.operation();
+    let sequences = built.entries.stated_sequences(operation).await?;
+    if !sequences.is_empty() {
+        let lines = &built.entries.writer()?.path.sequences;
+        let mut turn = consortium_engine_client::unstable::lock(sequence_turn);
+        let turn = turn.get_or_insert_with(|| lines.join(sequences));
+        if turn.is_behind() {
+            return Ok(Step::End(Outcome::Behind));
+        }
     }
 
     let id = request.named().map(|(_, id)| round.plan_id(id));

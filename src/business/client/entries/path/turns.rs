@@ -4,26 +4,26 @@
 //! it. No two writes can therefore wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_engine_client::unstable::lock;
 use tokio::sync::watch;
 
 /// The last write in the line of each key. Its channel closes when it has ended.
-#[derive(Default)]
-pub(super) struct Turns(Mutex<BTreeMap<Bytes, watch::Receiver<()>>>);
+#[derive(Clone, Default)]
+pub(super) struct Turns(Arc<Mutex<BTreeMap<Bytes, watch::Receiver<()>>>>);
 
 /// A write's place in the lines of its keys, which it leaves when this is dropped.
-pub(super) struct Turn<'a> {
-    turns: &'a Turns,
+pub(super) struct Turn {
+    turns: Turns,
     keys: BTreeSet<Bytes>,
     own: watch::Sender<()>,
     earlier: Vec<watch::Receiver<()>>,
 }
 
 impl Turns {
-    pub(super) fn join(&self, keys: impl IntoIterator<Item = Bytes>) -> Turn<'_> {
+    pub(super) fn join(&self, keys: impl IntoIterator<Item = Bytes>) -> Turn {
         let keys = BTreeSet::from_iter(keys);
         let own = watch::Sender::new(());
 
@@ -34,7 +34,7 @@ impl Turns {
         }
 
         Turn {
-            turns: self,
+            turns: self.clone(),
             keys,
             own,
             earlier,
@@ -42,7 +42,7 @@ impl Turns {
     }
 }
 
-impl Turn<'_> {
+impl Turn {
     pub(super) fn has(&self, key: &Bytes) -> bool {
         self.keys.contains(key)
     }
@@ -61,7 +61,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Turn {
     fn drop(&mut self) {
         let own = self.own.subscribe();
         let mut lines = lock(&self.turns.0);

@@ -14,9 +14,10 @@ use consortium_crypto::PublicKey;
 use consortium_engine_client::unstable::in_doubt;
 use consortium_records::unstable::{Measure, Total, is_total_key};
 use consortium_records::{Condition, Transaction};
-use consortium_rulebook::{Derivation, Field, Incomplete, Mismatch, PrivateWrite, Space};
+use consortium_rulebook::{Field, Incomplete, Mismatch, PrivateWrite, Space};
 
 use super::facts::Facts;
+use super::numbers::takes_next_number;
 use super::object::Object;
 use super::open::Opening;
 use super::pending::Current;
@@ -39,14 +40,6 @@ struct Draft<'a> {
     key: Bytes,
     current: &'a Current,
     stated: Object,
-}
-
-/// Returns whether a record with these `stated` fields gets a number that writers compete for.
-pub(super) fn takes_next_number(space: &Space, stated: &Object) -> bool {
-    let mut fields = space.fields.iter();
-    fields.any(|field| {
-        field.derivation == Some(Derivation::Next) && stated.filled(&field.name).is_none()
-    })
 }
 
 /// Returns the records of `request` that have derived fields, as the caller has stated them.
@@ -168,8 +161,16 @@ impl Opening {
         write.new = Seen::plain(&draft.stated.to_json()).view();
         write.now = i64::try_from(now_us / 1_000_000).unwrap_or(i64::MAX);
 
+        let is_open = pending.leaves_numbers
+            && *key == space.prefix
+            && takes_next_number(space, &draft.stated);
         while write.others.len() <= OTHERS_MAX {
-            let other = match space.complete(&write) {
+            let completed = if is_open {
+                space.complete_open(&write)
+            } else {
+                space.complete(&write)
+            };
+            let other = match completed {
                 Ok(record) => {
                     let fields = Object::parse(&record.json).expect("a record must be an object");
                     return Ok(Some(Completed {

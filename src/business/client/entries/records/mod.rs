@@ -17,6 +17,7 @@ pub(crate) mod followed;
 mod group;
 mod inputs;
 mod moved;
+mod numbers;
 pub(super) mod object;
 pub(super) mod open;
 mod pending;

@@ -13,12 +13,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_crypto::sha256;
-use consortium_records::unstable::{erasure_count_key, stated_erasures};
+use consortium_records::unstable::{erasure_count_key, split_open_key, stated_erasures};
 use consortium_records::{Condition, FieldSet, FieldSpace, Proposal, Transaction, Update, Who};
 use consortium_rulebook::{Mismatch, Space};
 
-use super::derived::takes_next_number;
 use super::facts::Facts;
+use super::numbers::takes_next_number;
 use super::object::Object;
 use super::open::Record;
 use super::pending::{Current, Effect};
@@ -108,6 +108,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
     let mut needs_dry_run = None;
     let mut records = 0;
     let mut new_keys = Vec::new();
+    let mut form = request.form.clone();
     for (key, value) in std::mem::take(&mut all.changes) {
         let (Some(whole), Some(current)) = (&value, facts.records.get(&key)) else {
             all.changes.push((key, value));
@@ -126,11 +127,18 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
             Some(completed) => (completed.key.clone(), completed.fields.clone()),
             None => (key.clone(), new_record(space, &key, whole, set, current)?),
         };
+        let json = new.to_json();
         if is_new && !takes_next_number(space, &stated) {
             new_keys.push((key.clone(), Condition::Version(0)));
+        } else if is_new && split_open_key(&key).is_some() {
+            // Only the result of a transaction can report a number.
+            if matches!(form, Form::Write) {
+                form = Form::Transact;
+            }
+            all.changes.push((key, Some(json)));
+            continue;
         }
 
-        let json = new.to_json();
         if !space.has_private_fields() {
             if is_new || !request.creates(&key, space) {
                 guards.push((key.clone(), Condition::Version(current.version)));
@@ -170,7 +178,7 @@ pub(super) fn plan(request: &Request, facts: &Facts<'_>) -> Result<Plan, Error> 
 
     insert_guards(&mut all, new_keys);
     let guards = insert_guards(&mut all, guards);
-    let form = with_sets(request.form.clone(), sets);
+    let form = with_sets(form, sets);
     check_room(&form, &all, records, parts.len(), request.own_sets.len())?;
     Ok(Plan {
         form,
@@ -212,7 +220,7 @@ impl Planner<'_> {
             key,
             writer: facts.writer.member().unwrap_or_default(),
             approved_groups: &facts.past_of(key).approved_groups,
-            // An id can be used again after a day, and a part is written only once.
+            // An older format lets an id be used again, and a part is written only once.
             seed: sha256(&[&request.seed.0, &current.version.to_le_bytes()]),
             old: &current.record,
             former_fields: &current.former_fields,

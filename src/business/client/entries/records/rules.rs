@@ -66,6 +66,8 @@ pub(super) struct Pending<'a> {
     pub(super) changes: BTreeMap<Bytes, Seen>,
     /// Whether it writes a record that is in dispute.
     pub(super) is_correction: bool,
+    /// Whether the members assign its next numbers, where a space allows that.
+    pub(super) leaves_numbers: bool,
     /// The versions that must still hold when it executes, for its figures to be right.
     guards: Mutex<BTreeMap<Bytes, u64>>,
 }
@@ -76,6 +78,7 @@ impl<'a> Pending<'a> {
             book,
             changes: BTreeMap::new(),
             is_correction: false,
+            leaves_numbers: false,
             guards: Mutex::default(),
         }
     }

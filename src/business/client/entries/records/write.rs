@@ -221,6 +221,10 @@ impl Entries {
         self.writer()?.planned_spaces.remember(&facts);
 
         let mut pending = Pending::new(&book);
+        if earlier.is_none() {
+            let leaves_numbers = self.leaves_numbers(&book, &request.form, &request.transaction);
+            pending.leaves_numbers = leaves_numbers.await?;
+        }
         facts.completed = match (&request.earlier, earlier) {
             (Some(terms), Some(Attempt { signer, .. })) => {
                 opening

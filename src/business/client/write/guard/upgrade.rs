@@ -11,6 +11,7 @@
 //! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
 //!   Enforced by `require`.
 
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 
 use consortium_api::{Problem, ProblemCode};
@@ -107,6 +108,8 @@ impl Finding {
 pub(super) struct Findings {
     /// Whether the genesis file alone shows that no write needs an upgrade.
     is_settled: bool,
+    /// A format that the ledger is known to have reached.
+    format: AtomicU8,
     newest: Mutex<Option<Finding>>,
     /// It is held while the members are asked.
     turn: tokio::sync::Mutex<()>,
@@ -121,6 +124,11 @@ impl Findings {
 
         Self {
             is_settled: !has_spaces || has_no_past,
+            format: AtomicU8::new(
+                rules
+                    .genesis()
+                    .map_or(0, |genesis| genesis.rules().format()),
+            ),
             newest: Mutex::default(),
             turn: Default::default(),
         }
@@ -142,6 +150,21 @@ impl Client {
 }
 
 impl Shared {
+    /// Returns whether the ledger has `feature`. The members are asked only until it has.
+    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
+    #[crate::compiled_once]
+    pub(crate) async fn has_feature(&self, feature: Feature) -> Result<bool, ClientError> {
+        let known = &self.guard.findings.format;
+        if known.load(Ordering::Relaxed) >= feature.first_format() {
+            return Ok(true);
+        }
+
+        let rules = self.new_answers(None).ledger_rules().await;
+        let rules = rules.map_err(|error| error.into_client_error(self.options.limit))?;
+        known.fetch_max(rules.format(), Ordering::Relaxed);
+        Ok(rules.has(feature))
+    }
+
     /// Fails if the ledger cannot protect `operation`, which a caller has passed at `asked_at`.
     pub(crate) async fn require_protection(
         self: &Arc<Self>,

@@ -407,7 +407,7 @@ impl Outcome {
             outcome.executed = Some(operation);
         } else if code == 0 {
             outcome.state = "executed";
-            outcome.created_key = created_key(&operation);
+            outcome.created_key = created_key(&operation, &result);
             outcome.message = (is_agreement && !text.is_empty()).then_some(text);
         } else if may_repeat && outcome.attempt < ATTEMPT_MASK {
             outcome.state = "pending";

@@ -404,16 +404,16 @@ pub(super) fn empty_operation() -> Bytes {
 }
 
 /// Returns the public key that `operation` creates, if it writes no other record.
-pub(super) fn created_key(operation: &[u8]) -> Option<String> {
-    let all = transaction_of(operation);
+pub(super) fn created_key(operation: &[u8], result: &[u8]) -> Option<String> {
+    let signed = transaction_of(operation);
+    let all = signed.clone().numbered(result)?;
     let keys = all.changes.iter().map(|(key, _)| key);
     let [key] = Vec::from_iter(keys.filter(|key| record_of_part(key).is_none()))[..] else {
         return None;
     };
 
-    let is_new = all
-        .conditions
-        .contains(&(key.clone(), Condition::Version(0)));
+    let must_be_new = (key.clone(), Condition::Version(0));
+    let is_new = all != signed || all.conditions.contains(&must_be_new);
     if !is_new || is_private(key) || key.contains(&0) {
         return None;
     }
