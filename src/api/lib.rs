@@ -59,8 +59,8 @@ pub use self::health::{
 };
 pub use self::jobs::{JobReport, JobState, SignedJobReport};
 pub use self::membership::{
-    BallotEntry, FaultEntry, Faults, HistoryEntry, MemberEntry, Membership, PAGE_VIEWS_MAX,
-    SignerEntry, Signers, ViewEntry, Views,
+    BallotEntry, FaultEntry, Faults, HistoryEntry, InvitedPartner, MemberEntry, Membership,
+    PAGE_VIEWS_MAX, PartnerEntry, SignerEntry, Signers, ViewEntry, Views,
 };
 pub use self::overlay::{
     AccusationEntry, KeyEntry, OverlayMember, OverlayStatus, UserEventEntry, UserEventOrder,

@@ -85,6 +85,9 @@ pub struct Membership {
     pub members: Vec<MemberEntry>,
     /// The open ballots.
     pub ballots: Vec<BallotEntry>,
+    /// The invitations that partners have not accepted yet. [`Signers`] has those that have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invited_partners: Vec<InvitedPartner>,
     /// The newest entries of the audit trail, oldest first. Empty unless they were requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<HistoryEntry>,
@@ -114,6 +117,31 @@ pub struct MemberEntry {
     /// The height at which the member was admitted. If it has not joined yet, the height at which
     /// it was invited.
     pub admitted: Height,
+    /// Whether it has joined but has never caught up, so that it has no vote yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newcomer: bool,
+}
+
+/// An invitation to join as a partner, which is a company without a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InvitedPartner {
+    /// The name under which it may join.
+    pub name: String,
+    /// Its identity key.
+    pub key: PublicKey,
+    /// The member that has invited it, and will bear its quota.
+    pub sponsor: String,
+}
+
+/// The standing of a partner.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartnerEntry {
+    /// The name of its last sponsor.
+    pub sponsor: String,
+    /// Whether it may write, because that sponsor is still a member and has not suspended it.
+    pub sponsored: bool,
+    /// The member that it has asked to become its sponsor.
+    pub asked: Option<String>,
 }
 
 /// A proposed change that is waiting for the members' votes.
@@ -154,7 +182,7 @@ pub struct HistoryEntry {
     pub what: String,
 }
 
-/// The voting members, and the client keys that they have registered under a name, from
+/// The members and partners, and the client keys that they have registered under a name, from
 /// `GET /v1/signers`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signers {
@@ -190,4 +218,17 @@ pub struct SignerEntry {
     pub key: PublicKey,
     /// The first height at which the key could sign under this name.
     pub since: Height,
+    /// Present if this is the identity key of a partner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partner: Option<PartnerEntry>,
+    /// Whether this is the identity key of a member that has joined but has never caught up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newcomer: bool,
+}
+
+impl SignerEntry {
+    /// Returns whether this is the identity key of a voting member.
+    pub fn has_vote(&self) -> bool {
+        self.client.is_none() && self.partner.is_none() && !self.newcomer
+    }
 }

@@ -93,6 +93,10 @@ pub enum Feature {
     SharedSignatures,
     /// The table of ids has room for hundreds of millions of ids, and forgets none.
     ManyIds,
+    /// A newcomer gets its vote when its member has caught up, instead of when it joins.
+    EarnedVotes,
+    /// A company can take part without a member, on the quota of a member that sponsors it.
+    Partners,
     /// The members give a record the next number of its sequence, which nobody can exhaust.
     AssignedNumbers,
     /// Members protect referenced records, documents, moved fields and the records of others.
@@ -144,6 +148,8 @@ impl Feature {
             | Self::RowDigests
             | Self::SharedSignatures
             | Self::ManyIds
+            | Self::EarnedVotes
+            | Self::Partners
             | Self::AssignedNumbers
             | Self::ProtectedRecords
             | Self::PinnedRulebooks

@@ -31,6 +31,7 @@ pub mod receipts;
 mod reconfiguration;
 mod shared_signature;
 mod signer;
+mod sponsors;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod text;
@@ -62,6 +63,7 @@ pub use proposal::{FORMAT_VERSION, INLINE_BYTES_MAX, PROPOSAL_BYTES_MAX, Proposa
 pub use reconfiguration::{Call, NextKey, ReconfigurationError};
 pub use shared_signature::{SHARED_SIGNATURE_BYTES_MAX, encoded_transactions};
 pub use signer::{Signer, Signers};
+pub use sponsors::Sponsors;
 pub use transaction::{
     Batch, CheckedBatch, GROUP_TRANSACTIONS_MAX, Group, GroupError, SignedGroup, Transaction,
 };

@@ -14,6 +14,7 @@ use consortium_crypto::PublicKey;
 use super::genesis::Parameters;
 use super::ledger_rules::LedgerRules;
 use super::quota::{Division, Resource, Shares, UNNAMED};
+use super::sponsors::Sponsors;
 use super::write_limit::{WriteLimit, WriteLimits};
 
 /// The origin of one operation.
@@ -22,7 +23,7 @@ use super::write_limit::{WriteLimit, WriteLimits};
 pub enum Signer {
     /// A key that no member has registered.
     Key(PublicKey),
-    /// A member that signed with its identity key.
+    /// A company that signed with its identity key. It may be a partner, which has no vote.
     Member {
         /// The identity key.
         key: PublicKey,
@@ -80,6 +81,8 @@ impl Signer {
 pub struct Signers {
     each: Vec<Signer>,
     members: Arc<BTreeSet<Arc<str>>>,
+    newcomers: Arc<BTreeSet<Arc<str>>>,
+    sponsors: Arc<Sponsors>,
     rules: LedgerRules,
     shares: Arc<Shares>,
     limits: Arc<WriteLimits>,
@@ -143,6 +146,18 @@ impl Signers {
     /// Returns [`Parameters::is_scratch_pad`] for the block's ledger.
     pub fn is_scratch_pad(&self) -> bool {
         !self.is_business_ledger
+    }
+
+    /// Sets the names of the members that have joined, but have no vote yet.
+    #[must_use]
+    pub fn with_newcomers(self, newcomers: Arc<BTreeSet<Arc<str>>>) -> Self {
+        Self { newcomers, ..self }
+    }
+
+    /// Sets the partners, which are the companies without a member.
+    #[must_use]
+    pub fn with_partners(self, sponsors: Arc<Sponsors>) -> Self {
+        Self { sponsors, ..self }
     }
 
     /// Sets the shares that the members have voted for.
@@ -214,5 +229,25 @@ impl Signers {
     /// Returns whether `name` is the name of a voting member.
     pub fn is_member(&self, name: &str) -> bool {
         self.members.contains(name)
+    }
+
+    /// Returns whether `name` is the name of a partner.
+    pub fn is_partner(&self, name: &str) -> bool {
+        self.sponsors.sponsor_of(name).is_some()
+    }
+
+    /// Returns whether a company can sign under `name`, whether or not it has a vote.
+    pub fn is_company(&self, name: &str) -> bool {
+        self.is_member(name) || self.newcomers.contains(name) || self.is_partner(name)
+    }
+
+    /// Returns the partners with their sponsors.
+    pub fn sponsors(&self) -> &Sponsors {
+        &self.sponsors
+    }
+
+    /// Returns the account whose share `account` uses, which is its own unless it is a partner.
+    pub fn payer<'a>(&'a self, account: &'a str) -> &'a str {
+        self.sponsors.payer(account)
     }
 }

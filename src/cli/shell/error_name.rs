@@ -158,6 +158,9 @@ pub enum ErrorName {
     MemberExcluded,
     LastMember,
     NoSeat,
+    NoVote,
+    NoSponsor,
+    NotInvited,
     NoConsensusKey,
     InvalidKeyProof,
     UnknownBlock,
@@ -355,6 +358,10 @@ impl ErrorName {
             Refusal::UnderBallot => Self::UnderBallot,
             Refusal::NotAsked => Self::NotAsked,
             Refusal::NoSeat => Self::NoSeat,
+            Refusal::NoVote => Self::NoVote,
+            Refusal::NoSponsor => Self::NoSponsor,
+            Refusal::NotInvited => Self::NotInvited,
+            Refusal::NameUsed => Self::NameTaken,
         }
     }
 }

@@ -76,6 +76,8 @@ pub(super) fn sort(
     let signers = Signers::new(signers, Arc::clone(&ledger.voters))
         .under(ledger.register.rules_in_effect())
         .founded_with(&ledger.parameters)
+        .with_newcomers(Arc::clone(&ledger.newcomers))
+        .with_partners(ledger.register.sponsors())
         .with_shares(Arc::clone(&ledger.shares))
         .with_limits(Arc::clone(&ledger.limits))
         .with_names(ledger.register.name_lookup());

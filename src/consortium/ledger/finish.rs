@@ -88,6 +88,7 @@ impl Ledger {
             Arc::make_mut(&mut self.register).note_times(block.timestamp_us);
             self.limits = Arc::new(self.register.write_limits());
             self.voters = Arc::new(self.register.voters_names());
+            self.newcomers = Arc::new(self.register.newcomers_names());
             self.shares = Arc::new(self.register.shares());
         }
 

@@ -26,7 +26,7 @@ use consortium_blocks::quota::{Division, Resource, UNNAMED};
 use consortium_blocks::{Feature, Parameters};
 use consortium_committee::{Height, MEMBERS_MAX, MemberId};
 use consortium_crypto::PublicKey;
-use consortium_membership::register::{Charge, Register, is_own};
+use consortium_membership::register::{Charge, Register, UNSPONSORED, is_own};
 
 use super::Ledger;
 
@@ -35,8 +35,8 @@ pub const RESERVE: u64 = 256;
 /// The account of all keys that have lost their name. It has no share, and no member can have this
 /// name.
 pub(super) const FORMER: &str = "former#keys";
-/// The serial number that stands for [`FORMER`].
-const FORMER_NUMBER: u32 = u32::MAX;
+/// The serial number that stands for [`FORMER`]. Partners without a sponsor count for it too.
+const FORMER_NUMBER: u32 = UNSPONSORED;
 /// Charges for transactions end at multiples of the longest expiry divided by this number. Rounding
 /// bounds the number of charges that the register stores for one member.
 const ENDS_PER_EXPIRY: u64 = 8;
@@ -198,11 +198,10 @@ impl Ledger {
             None => self.register.accounts().map(|(key, ..)| key).collect(),
         };
         for key in keys {
-            if let Some(number) = self.register.account_of(key)
-                && let Some(account) = accounts.get_mut(&Some(number))
-            {
+            if let Some(number) = self.register.account_of(key) {
                 let (count, _) = self.memory.of_client(key);
-                account.count += count;
+                let account = accounts.entry(Some(number));
+                account.or_insert_with(|| of(Some(number), FORMER)).count += count;
                 unnamed.count -= count;
             }
         }
@@ -254,7 +253,7 @@ impl Ledger {
                     Height(until.0.next_multiple_of(step.max(1)))
                 }
                 // The register limits the number of these marks, so they need no rounding.
-                Charge::Former(_) | Charge::Retired(_) => until,
+                Charge::Former(_) | Charge::Retired(_) | Charge::RetiredByPartners(_) => until,
             };
             *charges.entry((charge, until)).or_default() += count;
         };
@@ -276,17 +275,17 @@ impl Ledger {
         }
 
         // Charge for the remembered transactions of each key that has changed its account.
-        if before.rules_in_effect().has(Feature::Quotas) && !Arc::ptr_eq(before, &self.register) {
+        if before.rules_in_effect().has(Feature::Quotas)
+            && !before.shares_names_with(&self.register)
+        {
             let after = &self.register;
-            let named = before
-                .accounts()
-                .map(|(key, number, _)| (key, Some(number)));
+            let named = before.accounts().map(|(key, number)| (key, Some(number)));
             let unnamed = after.accounts().map(|(key, ..)| (key, None));
             let unnamed = unnamed.filter(|(key, _)| {
                 before.account_of(key).is_none()
                     && before.charged(Charge::Former(**key), height) == 0
             });
-            let staying: BTreeSet<u32> = after.accounts().map(|(_, number, _)| number).collect();
+            let staying: BTreeSet<u32> = after.accounts().map(|(_, number)| number).collect();
 
             for (key, old) in named.chain(unnamed) {
                 let new = after.account_of(key);
@@ -301,11 +300,11 @@ impl Ledger {
                 if old.is_none_or(|member| staying.contains(&member)) {
                     add(Charge::Departed(old), count, last);
                 }
-                if let Some(member) = old
-                    && new.is_none()
+                if new.is_none()
+                    && let Some(retirement) = before.retirement_of(key)
                 {
                     add(Charge::Former(*key), 1, last);
-                    add(Charge::Retired(member), 1, last);
+                    add(retirement, 1, last);
                 }
             }
         }

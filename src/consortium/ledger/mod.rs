@@ -149,6 +149,8 @@ pub struct Ledger {
     register: Arc<Register>,
     /// The names of the members that can vote on governance proposals (ballots).
     voters: Arc<BTreeSet<Arc<str>>>,
+    /// The names of the members that have joined, but have no vote yet.
+    newcomers: Arc<BTreeSet<Arc<str>>>,
     /// The shares that were set by vote, in the form that is passed on with each block.
     shares: Arc<Shares>,
     /// The limits of named clients, in the same form.
@@ -177,7 +179,7 @@ impl Ledger {
     }
 
     fn new(genesis: &Genesis, parts: Parts, mut register: Register) -> Self {
-        register.recall(&genesis.founders);
+        register.recall(genesis);
 
         let mut ledger = Self {
             parameters: genesis.parameters.clone(),
@@ -185,6 +187,7 @@ impl Ledger {
             consents: Arc::default(),
             verifier: Verifier::ed25519(),
             voters: Arc::new(register.voters_names()),
+            newcomers: Arc::new(register.newcomers_names()),
             shares: Arc::new(register.shares()),
             limits: Arc::new(register.write_limits()),
             register: Arc::new(register),
@@ -206,6 +209,15 @@ impl Ledger {
     /// Ed25519.
     pub fn with_verifier(mut self, verifier: Verifier) -> Self {
         self.verifier = verifier;
+        self
+    }
+
+    /// Gives a successor the partners of its predecessor, unless its register already has them.
+    #[must_use]
+    pub fn with_inheritance(mut self, inheritance: &register::Inheritance) -> Self {
+        if !self.register.has_inherited() {
+            Arc::make_mut(&mut self.register).inherit(inheritance);
+        }
         self
     }
 

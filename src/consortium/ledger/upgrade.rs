@@ -151,7 +151,7 @@ pub(super) fn find(ledger: &Ledger, fresh: &[Fresh], own: &mut Own) -> Found {
                 found.consents.push((id, consent));
             }
             Some(Payload::Switch(upgrade, signatures))
-                if member.status.has_vote()
+                if member.has_vote()
                     && register.is_next(upgrade)
                     && ledger.has_enough_consents(&signatures) =>
             {

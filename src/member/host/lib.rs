@@ -110,7 +110,7 @@ pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution 
 pub fn extra_work(application: &dyn Application, block: &Execute) -> Vec<(PublicKey, Span)> {
     let key_of = |account: &str| {
         let signers = (0..block.operations.len()).map(|index| block.signers.of(index));
-        let mut signers = signers.filter(|signer| signer.account() == account);
+        let mut signers = signers.filter(|signer| block.signers.payer(signer.account()) == account);
         signers.find_map(|signer| signer.key().copied())
     };
 

@@ -77,7 +77,7 @@ impl Upgrader {
         let count = register.consenters().count();
         let bytes_max = ledger.parameters().transaction_bytes_max as usize;
         let may_switch = consents.len() == count
-            && member.status.has_vote()
+            && member.has_vote()
             && count <= Payload::consents_max(bytes_max);
         if may_switch {
             self.complete_since.get_or_insert(now);

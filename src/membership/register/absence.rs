@@ -115,8 +115,9 @@ impl Register {
         self.voter(signer)?;
 
         for accusation in absence.accusations() {
-            let accuser = self.having_vote(&accusation.accuser, Refusal::BadEvidence);
-            let key = accuser.map_err(|_| Refusal::BadEvidence)?.identity;
+            let accuser = self.having_joined(&accusation.accuser, Refusal::BadEvidence);
+            let accuser = accuser.ok().filter(|accuser| accuser.has_vote());
+            let key = accuser.ok_or(Refusal::BadEvidence)?.identity;
             if !accusation.holds(&self.chain, &key, *place.verifier) {
                 return Err(Refusal::BadEvidence);
             }

@@ -7,7 +7,7 @@
 //! `docs/reference/ledger-operations.md`.
 
 use bytes::Bytes;
-use consortium_blocks::{NAME_BYTES_MAX, WriteLimit};
+use consortium_blocks::{Feature, NAME_BYTES_MAX, WriteLimit};
 use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
 use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use super::names::is_signer_name;
 use super::operation::{
     MalformedError, Motion, OWN, Writer, is_own, read_bytes, read_public, read_text,
 };
+use super::partners::PartnerAct;
 use super::quotas::ShareChange;
 use super::write_limits;
 
@@ -58,6 +59,8 @@ pub enum Act {
     /// Sets or lifts the limit of the signer's client with the given name, from the next block. The
     /// name need not have a key yet. It requires format 4.
     LimitClient(String, Option<WriteLimit>),
+    /// Admits or changes a company without a member. It requires format 7.
+    Partner(PartnerAct),
 }
 
 /// A client's signed consent to being registered. It is valid only for one client name, one
@@ -99,6 +102,7 @@ impl Act {
             Act::MoveApplication(_) => "application",
             Act::MoveAbsence(_) => "gone",
             Act::MoveShares(_) => "shares",
+            Act::Partner(act) => act.name(),
             Act::MoveInvitation(invitation) => invitation.motion().name(),
         }
     }
@@ -106,6 +110,7 @@ impl Act {
     /// Returns the lowest format in which this operation exists.
     pub const fn first_format(&self) -> u8 {
         match self {
+            Act::Partner(_) => Feature::Partners.first_format(),
             Act::LimitClient(..) => 4,
             Act::MoveInvitation(invitation) if invitation.address.is_some() => 4,
             Act::MoveShares(_) | Act::MoveInvitation(_) => 3,
@@ -125,6 +130,7 @@ impl Act {
             }
             Act::MoveAbsence(absence) => Some(Motion::Exclude(absence.member()).ballot()),
             Act::MoveInvitation(invitation) => Some(invitation.ballot()),
+            Act::Partner(act) => act.is_motion().then(|| act.ballot()),
         }
     }
 
@@ -141,6 +147,7 @@ impl Act {
             Act::MoveApplication(operation) => out.u8(21).bytes(operation),
             Act::MoveAbsence(absence) => absence.write(out.u8(22)),
             Act::MoveShares(change) => change.write(out.u8(32)),
+            Act::Partner(act) => act.write(out.u8(36)),
             Act::MoveInvitation(invitation) => {
                 let tag = if invitation.address.is_some() { 34 } else { 33 };
                 invitation.write(out.u8(tag))
@@ -183,6 +190,7 @@ impl Act {
                 let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
                 Self::LimitClient(name, write_limits::read(reader)?)
             }
+            [OWN, 36] => Self::Partner(PartnerAct::read(reader)?),
             _ => return Err(Malformed),
         };
 

@@ -11,7 +11,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::member::{Certified, Member, Status};
 use super::operation::{Motion, Operation, Request};
-use super::quotas::RETIRED_KEYS_FOR_IDENTITY_MAX;
+use super::quotas::{Charge, RETIRED_KEYS_FOR_IDENTITY_MAX};
 use super::{Asked, Ballot, Deed, Done, LIST_BYTES_MAX, Place, REQUESTS_MAX, Refusal, Register};
 
 impl Register {
@@ -35,19 +35,28 @@ impl Register {
             Operation::Threshold(call, step) => self.generate(place, signer, call, step),
             Operation::Renew => self.renew(place, signer),
             // Only the permission is checked here. The ledger schedules the snapshot.
-            Operation::Snapshot => self.voter(signer).map(|_| Done::Effective),
+            Operation::Snapshot => self.joined(signer).map(|_| Done::Effective),
         }
     }
 
     /// Returns the id of the member whose identity key is `signer`, if that member has a vote.
     pub(super) fn voter(&self, signer: &PublicKey) -> Result<MemberId, Refusal> {
-        let id = MemberId::of(signer);
-        self.having_vote(&id, Refusal::NotListed).map(|_| id)
+        let id = self.joined(signer)?;
+        if self.members[&id].is_newcomer {
+            return Err(Refusal::NoVote);
+        }
+        Ok(id)
     }
 
-    /// Returns the member `id` if it may vote. Fails with the error `absent` if the member is
-    /// unknown, or is invited but has not joined.
-    pub(super) fn having_vote(&self, id: &MemberId, absent: Refusal) -> Result<&Member, Refusal> {
+    /// Like [`Register::voter`], but also accepts a newcomer, which may change its own entry.
+    pub(super) fn joined(&self, signer: &PublicKey) -> Result<MemberId, Refusal> {
+        let id = MemberId::of(signer);
+        self.having_joined(&id, Refusal::NotListed).map(|_| id)
+    }
+
+    /// Returns the member `id` if it has joined and is not on its way out. Fails with the error
+    /// `absent` if the member is unknown, or is only invited.
+    pub(super) fn having_joined(&self, id: &MemberId, absent: Refusal) -> Result<&Member, Refusal> {
         let member = self.members.get(id).ok_or(absent)?;
         match member.status {
             Status::Invited => Err(absent),
@@ -95,7 +104,7 @@ impl Register {
             None => None,
             Some(member) if member.status == Status::Invited => Some(member.clone()),
             Some(_) => {
-                self.having_vote(&id, Refusal::NotListed)?;
+                self.having_joined(&id, Refusal::NotListed)?;
                 return Err(Refusal::AlreadyListed);
             }
         };
@@ -114,7 +123,7 @@ impl Register {
             }
 
             let before = member.bytes();
-            member.join(request, height);
+            member.join(request, height, self.rules_in_effect);
             if self.list_bytes() - before + member.bytes() > LIST_BYTES_MAX {
                 return Err(Refusal::Full);
             }
@@ -245,7 +254,7 @@ impl Register {
         let id = MemberId::of(signer);
         let is_invited = |member: &Member| member.status == Status::Invited;
         if !self.members.get(&id).is_some_and(is_invited) {
-            let number = self.having_vote(&id, Refusal::NotListed)?.number;
+            let number = self.having_joined(&id, Refusal::NotListed)?.number;
             self.check_rest(number)?;
         }
 
@@ -309,7 +318,7 @@ impl Register {
         signer: &PublicKey,
         evidence: &[u8],
     ) -> Result<Done, Refusal> {
-        let by = self.voter(signer)?;
+        let by = self.joined(signer)?;
         let evidence = Evidence::from_bytes(evidence).map_err(|_| Refusal::BadEvidence)?;
         if evidence.reports_writes() && !self.rules_in_effect.has(Feature::UnanimousDecisions) {
             return Err(Refusal::BadEvidence);
@@ -346,7 +355,7 @@ impl Register {
         signer: &PublicKey,
         address: String,
     ) -> Result<Done, Refusal> {
-        let id = self.voter(signer)?;
+        let id = self.joined(signer)?;
         let before = &self.members[&id].address;
         if *before == address {
             return Err(Refusal::NoChange);
@@ -370,17 +379,22 @@ impl Register {
         identity: &PublicKey,
         proof: KeyProof,
     ) -> Result<Done, Refusal> {
-        let id = self.voter(signer)?;
+        let id = self.joined(signer)?;
 
         let member = &self.members[&id];
         let is_own = member.consensus() == Some(proof.key);
         if self.uses(identity) || proof.key == *identity || !is_own && self.uses(&proof.key) {
             return Err(Refusal::KeyUsed);
         }
+        // A partner that starts a member is recognised by its key until it has caught up.
+        if self.partner_name(signer).is_some() || self.partner_name(identity).is_some() {
+            return Err(Refusal::KeyUsed);
+        }
         if self.is_under_ballot(place.height, &id) {
             return Err(Refusal::UnderBallot);
         }
-        self.check_retired_keys(member.number, place.height, RETIRED_KEYS_FOR_IDENTITY_MAX)?;
+        let marks = Charge::Retired(member.number);
+        self.check_retired_keys(marks, place.height, RETIRED_KEYS_FOR_IDENTITY_MAX)?;
 
         let heir = Member {
             identity: *identity,
@@ -429,7 +443,7 @@ impl Register {
         height: Height,
         digest: &Digest,
     ) -> Result<Done, Refusal> {
-        let id = self.voter(signer)?;
+        let id = self.joined(signer)?;
         let member = &self.members[&id];
         if member.status.is_ready() && member.key.is_some() {
             return Err(Refusal::NoChange);
@@ -443,7 +457,10 @@ impl Register {
 
         let member = self.member_mut(&id);
         member.status = Status::CaughtUp;
+        member.is_newcomer = false;
+        let number = member.number;
         let replaced = member.replaces.take();
+        self.promote_partner(signer, number);
         self.note(
             place.height,
             Some(id),
@@ -454,7 +471,7 @@ impl Register {
         // The new member was admitted to replace an old one. Do not remove the old member if it is
         // the last candidate for a committee.
         if let Some(old) = replaced
-            && let Ok(member) = self.having_vote(&old, Refusal::NoMember)
+            && let Ok(member) = self.having_joined(&old, Refusal::NoMember)
             && self.check_rest(member.number).is_ok()
         {
             self.depart(place.height, id, old);
@@ -468,7 +485,7 @@ impl Register {
         signer: &PublicKey,
         proof: KeyProof,
     ) -> Result<Done, Refusal> {
-        let id = self.voter(signer)?;
+        let id = self.joined(signer)?;
 
         if self.uses(&proof.key) {
             return Err(Refusal::KeyUsed);
@@ -488,7 +505,7 @@ impl Register {
     /// change, during which each committee member generates a new key. The request itself contains
     /// no key, so the chain never records a key whose secret nobody holds.
     fn renew(&mut self, place: &Place<'_>, signer: &PublicKey) -> Result<Done, Refusal> {
-        let id = self.voter(signer)?;
+        let id = self.joined(signer)?;
         let member = &self.members[&id];
         if !member.is_seated {
             return Err(Refusal::NoSeat);

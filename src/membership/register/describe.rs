@@ -34,7 +34,7 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
             shown["client"] = consent.key.to_string().into();
         }
         Act::StrikeClient(name) => shown["name"] = name.into(),
-        Act::LimitClient(..) => {}
+        Act::LimitClient(..) | Act::Partner(_) => {}
         Act::MoveApplication(moved) => shown["moved"] = to_json(&moved),
         Act::MoveShares(change) => shown["name"] = change.account.into(),
         Act::MoveInvitation(invitation) => {
@@ -68,6 +68,7 @@ pub fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> V
             | Act::LimitClient(..)
             | Act::MoveAbsence(_)
             | Act::MoveShares(_)
+            | Act::Partner(_)
             | Act::MoveInvitation(_),
         )
         | Err(_) => Vec::new(),

@@ -27,6 +27,7 @@ use super::names::{
     ALL_FIRST_CLIENTS_MAX, ALL_FURTHER_CLIENTS_MAX, CLIENTS_PER_MEMBER_MAX, FIRST_CLIENTS_MAX,
     Holder, Moment,
 };
+use super::partners::{Change, Context, PartnerAct, UNSPONSORED};
 use super::quotas::RETIRED_KEYS_MAX;
 use super::roster::{ApplicationBallot, Roster};
 use super::{
@@ -69,7 +70,7 @@ pub struct Drafted {
 }
 
 /// A rejection code.
-struct Refused(u16);
+pub(super) struct Refused(u16);
 
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
@@ -108,6 +109,9 @@ impl<'a> Draft<'a> {
             return Course::Settled(LimitRefusal::Limited.with(Bytes::new()));
         }
         if !is_own(operation) {
+            if self.lacks_sponsor(key) {
+                return rejected(Refusal::NoSponsor.into());
+            }
             return Course::Application(operation.clone(), self.signer(key));
         }
         if self.drafted.roster.is_none() {
@@ -127,10 +131,7 @@ impl<'a> Draft<'a> {
             },
         };
 
-        course.unwrap_or_else(|Refused(code)| {
-            let bytes = Bytes::new();
-            Course::Settled(Outcome { code, bytes })
-        })
+        course.unwrap_or_else(rejected)
     }
 
     /// Returns the changes, if any, to pass to [`Register::install`] once the block has its
@@ -168,6 +169,24 @@ impl<'a> Draft<'a> {
         limit.is_some() && (is_own(operation) || is_new)
     }
 
+    /// Returns whether `key` belongs to a partner whose quota nobody bore at the start of the
+    /// block. The application knows the sponsors only as of then.
+    fn lacks_sponsor(&self, key: &PublicKey) -> bool {
+        let (Some(roster), Some(before)) = (&self.drafted.roster, &self.register.roster) else {
+            return false;
+        };
+        let is_checked = self
+            .last
+            .as_ref()
+            .is_some_and(|last| last.key() == Some(key));
+        if is_checked || roster.names.partners.sponsors.is_empty() {
+            return false;
+        }
+
+        let holder = roster.names.present.get(key);
+        holder.is_some_and(|holder| before.names.account(holder) == UNSPONSORED)
+    }
+
     fn signer(&mut self, key: &PublicKey) -> Signer {
         if let Some(last) = &self.last
             && last.key() == Some(key)
@@ -197,29 +216,43 @@ impl<'a> Draft<'a> {
 
     /// Returns the member whose identity key is `key`, if it has a vote.
     fn voter(&self, key: &PublicKey) -> Result<Holder, Refusal> {
-        self.register.voter(key)?;
-        let holder = self.roster().names.present.get(key);
-        holder.cloned().ok_or(Refusal::NotListed)
+        self.context().voter(key).cloned()
+    }
+
+    /// Returns the member or partner whose identity key is `key`.
+    fn company(&self, key: &PublicKey) -> Result<Holder, Refusal> {
+        self.context().company(key).cloned()
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context {
+            register: self.register,
+            names: &self.roster().names,
+            verifier: self.verifier,
+            height: self.next.height,
+        }
     }
 
     fn act(&mut self, key: &PublicKey, act: Act) -> Result<Course, Refused> {
-        let member = self.voter(key)?;
         let ballot = act.ballot();
 
         match act {
-            Act::ListClient(name, consent) => self.list(member, name, &consent)?,
+            Act::Partner(act) => return self.act_on_partner(key, &act),
+            Act::ListClient(name, consent) => self.list(self.company(key)?, name, &consent)?,
             Act::StrikeClient(name) => {
+                let member = self.company(key)?;
                 let client = self.client(&member, &name).ok_or(ClientRefusal::NoClient)?;
                 let until = self.next;
                 let rules = self.register.rules_in_effect();
-                self.roster_mut().names.end(&client, until, rules);
+                self.roster_mut().names_mut().end(&client, until, rules);
             }
             Act::LimitClient(name, limit) => {
+                let company = self.company(key)?;
                 let rules = self.register.rules_in_effect();
-                self.roster_mut()
-                    .set_limit(member.number, name, limit, rules)?;
+                self.roster_mut().set_limit(&company, name, limit, rules)?;
             }
             Act::MoveApplication(operation) => {
+                let member = self.voter(key)?;
                 let id = ballot
                     .expect("a proposal to vote on an application operation must have a ballot id");
                 if self.open(&id).is_none() {
@@ -229,6 +262,7 @@ impl<'a> Draft<'a> {
                 return self.vote(key, &id, true);
             }
             Act::MoveShares(change) => {
+                let member = self.voter(key)?;
                 let id = ballot.expect("a proposal to change shares must have a ballot id");
                 if self.open(&id).is_none() {
                     // Reject a change that would already fail now, before a ballot is opened.
@@ -242,9 +276,38 @@ impl<'a> Draft<'a> {
                 return self.vote(key, &id, true);
             }
             // These change the membership, so they run after the application like other motions.
-            Act::MoveAbsence(_) | Act::MoveInvitation(_) => return Ok(Course::Register),
+            Act::MoveAbsence(_) | Act::MoveInvitation(_) => {
+                self.voter(key)?;
+                return Ok(Course::Register);
+            }
         }
         Ok(settled(Done::Effective))
+    }
+
+    fn act_on_partner(&mut self, key: &PublicKey, act: &PartnerAct) -> Result<Course, Refused> {
+        let id = act.ballot();
+        if self.open(&id).is_some() {
+            return self.vote(key, &id, true);
+        }
+
+        let context = self.context();
+        context.check_signer(key, act)?;
+        let change = context.decide(Some(key), act)?;
+        if !context.needs_ballot(act) {
+            self.change_partners(change);
+            return Ok(settled(Done::Effective));
+        }
+
+        let operation = Act::Partner(act.clone()).to_bytes();
+        self.propose(self.voter(key)?.number, id, operation.into())?;
+        self.note(key, id, Say::Opened);
+        self.vote(key, &id, true)
+    }
+
+    fn change_partners(&mut self, change: Change) {
+        let now = self.next;
+        let rules = self.register.rules_in_effect();
+        self.roster_mut().change_partners(change, now, rules);
     }
 
     /// Returns the key of `member`'s client called `name`.
@@ -292,11 +355,14 @@ impl<'a> Draft<'a> {
             return Err(Refusal::KeyUsed.into());
         }
 
-        if !self.has_room(member.number) {
+        if member.is_of_partner() {
+            self.context().check_room_for_client(&member)?;
+        } else if !self.has_room(member.number) {
             return Err(Refusal::Full.into());
         }
+        let marks = names.retirement(&member);
         self.register
-            .check_retired_keys(member.number, self.next.height, RETIRED_KEYS_MAX)?;
+            .check_retired_keys(marks, self.next.height, RETIRED_KEYS_MAX)?;
 
         let statement = Consent::statement(&self.register.chain, &member.member, &name);
         if !self.verifier.is_valid(key, &statement, signature) {
@@ -308,7 +374,7 @@ impl<'a> Draft<'a> {
             since: self.next,
             ..member
         };
-        self.roster_mut().names.present.insert(*key, client);
+        self.roster_mut().names_mut().present.insert(*key, client);
         Ok(())
     }
 
@@ -366,13 +432,19 @@ impl<'a> Draft<'a> {
             return Err(Refusal::AlreadyVoted.into());
         }
 
-        let quotas = match Act::from_bytes(&ballot.operation) {
+        // What the ledger executes itself is checked again, before anything changes.
+        let mut quotas = None;
+        let mut partners = None;
+        match Act::from_bytes(&ballot.operation) {
             Ok(Act::MoveShares(change)) if is_over && is_approval => {
                 let roster = self.roster();
-                Some(roster.quotas.changed(&change, &roster.names)?)
+                quotas = Some(roster.quotas.changed(&change, &roster.names)?);
             }
-            Ok(_) | Err(_) => None,
-        };
+            Ok(Act::Partner(act)) if is_over && is_approval => {
+                partners = Some(self.context().decide(None, &act)?);
+            }
+            Ok(_) | Err(_) => {}
+        }
 
         if is_new {
             self.note(key, *id, say);
@@ -395,6 +467,10 @@ impl<'a> Draft<'a> {
             self.roster_mut().quotas = quotas;
             return Ok(settled(Done::Effective));
         }
+        if let Some(change) = partners {
+            self.change_partners(change);
+            return Ok(settled(Done::Effective));
+        }
 
         Ok(if is_approval {
             Course::Application(ballot.operation, Signer::Vote)
@@ -411,6 +487,11 @@ impl<'a> Draft<'a> {
             deed: Deed::Ballot(ballot, say),
         });
     }
+}
+
+fn rejected(Refused(code): Refused) -> Course {
+    let bytes = Bytes::new();
+    Course::Settled(Outcome { code, bytes })
 }
 
 fn settled(done: Done) -> Course {

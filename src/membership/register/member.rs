@@ -1,9 +1,10 @@
 //! A member's entry in the register.
 //!
-//! A member has a vote from the time it joins until it leaves or is excluded. To be eligible for a
-//! committee, it must also have caught up and have a consensus key and a nonzero weight.
+//! A member has a vote from the time it first catches up until it leaves or is excluded. Below
+//! format 7, it has one as soon as it joins. To be eligible for a committee, it must have caught up
+//! with its present consensus key, and have a nonzero weight.
 
-use consortium_blocks::body;
+use consortium_blocks::{Feature, LedgerRules, body};
 use consortium_committee::{Height, KeyProof, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -43,8 +44,8 @@ impl Status {
         }
     }
 
-    /// Returns whether a member with this status may vote on ballots.
-    pub const fn has_vote(self) -> bool {
+    /// Returns whether a member with this status has joined, and is not leaving or excluded.
+    pub const fn has_joined(self) -> bool {
         matches!(self, Status::Joining | Status::CaughtUp | Status::Seated)
     }
 
@@ -109,6 +110,10 @@ pub struct Member {
     pub is_seated: bool,
     /// The existing member that this one replaces. That member leaves once this one has caught up.
     pub replaces: Option<consortium_committee::MemberId>,
+    /// Whether the member joined from format 7 on, and has never caught up. A member that
+    /// rejoins is no newcomer. The flag is stored apart, with the other additions of that format.
+    #[serde(skip)]
+    pub is_newcomer: bool,
 }
 
 impl Member {
@@ -126,6 +131,7 @@ impl Member {
             status: Status::Invited,
             is_seated: false,
             replaces: None,
+            is_newcomer: false,
         }
     }
 
@@ -150,7 +156,7 @@ impl Member {
     }
 
     /// Fills in the details from a request to join, and sets the status to joining.
-    pub(super) fn join(&mut self, request: Request, height: Height) {
+    pub(super) fn join(&mut self, request: Request, height: Height, rules: LedgerRules) {
         let Request {
             name,
             address,
@@ -164,12 +170,18 @@ impl Member {
         self.key = Some(Certified::admitted(key));
         self.admitted = height;
         self.status = Status::Joining;
+        self.is_newcomer = rules.has(Feature::EarnedVotes);
+    }
+
+    /// Returns whether the member may vote, and counts towards the n of every n − f.
+    pub fn has_vote(&self) -> bool {
+        self.status.has_joined() && !self.is_newcomer
     }
 
     /// Returns whether other members communicate with this one. They do so from the time it joins
     /// until the last view that includes it ends.
     pub fn is_met(&self) -> bool {
-        self.is_seated || self.status.has_vote()
+        self.is_seated || self.status.has_joined()
     }
 
     /// Returns the member's consensus key.
@@ -183,10 +195,10 @@ impl Member {
         self.status.is_ready() && self.key.is_some() && self.weight > 0
     }
 
-    /// Returns the member's entry for a reconfiguration block, or `None` if it has no vote or no
-    /// key.
+    /// Returns the member's entry for a reconfiguration block, or `None` if it has not joined, is on
+    /// its way out or has no key.
     pub fn listed(&self) -> Option<body::Listed> {
-        if !self.status.has_vote() {
+        if !self.status.has_joined() {
             return None;
         }
 

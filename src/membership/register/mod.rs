@@ -16,6 +16,8 @@
 //!   `any_sequence_of_operations_and_views_keeps_the_bounds`.
 //! - A tally counts only members that currently have a vote. Tested by
 //!   `votes_of_those_who_left_do_not_count`.
+//! - From format 7, a member gets its vote by catching up, and loses it only by leaving or by being
+//!   excluded. Tested by `a_newcomer_counts_from_when_it_catches_up_and_then_for_good`.
 
 mod absence;
 mod act;
@@ -31,6 +33,7 @@ mod member;
 mod names;
 mod next_view;
 mod operation;
+mod partners;
 mod present_names;
 mod quotas;
 mod refusal;
@@ -79,6 +82,10 @@ use consortium_util::Reader;
 use self::names::{Founders, Names};
 pub use self::operation::{
     Complaint, EVIDENCE_MAX, MalformedError, Motion, OWN, Operation, Request, Step, is_own,
+};
+pub use self::partners::{
+    Inheritance, PARTNER_CLIENTS_MAX, PARTNER_INVITATIONS_MAX, PARTNER_KEYS_MAX, PARTNERS_MAX,
+    Partner, PartnerAct, UNSPONSORED,
 };
 pub use self::present_names::names_visited_in_thread;
 pub use self::quotas::Charge;
@@ -269,11 +276,11 @@ impl Register {
             unanimous_from: None,
         };
 
-        register.recall(&genesis.founders);
+        register.recall(genesis);
         register.adopt_ordering_rules();
         if genesis.knows_acts() {
             register.roster = Some(Arc::new(Roster {
-                names: Names::genesis(&register.members),
+                names: Arc::new(Names::genesis(&register.members)),
                 ballots: BTreeMap::new(),
                 quotas: Quotas::default(),
                 invitations: BTreeMap::new(),
@@ -293,6 +300,7 @@ impl Register {
     /// the allowance of views need the block's time, so the ledger applies those too.
     pub fn execute(&mut self, place: &Place<'_>, signer: &PublicKey, operation: &[u8]) -> Outcome {
         let noted = self.audit.count();
+        let holders = self.name_claims();
         let done = match Operation::from_bytes(operation) {
             Ok(operation) => match self.other_address(signer, &operation) {
                 Some(rejection) => return rejection,
@@ -315,11 +323,13 @@ impl Register {
         }
 
         // Every change of membership adds an audit entry, so the names of members need updating
-        // only if the audit trail has grown.
+        // only if the audit trail has grown. That copies all names, so from format 7 a vote or a
+        // request for new keys does not do it.
         if self.audit.count() > noted
+            && (holders.is_none() || holders != self.name_claims())
             && let Some(roster) = &mut self.roster
         {
-            let names = &mut Arc::make_mut(roster).names;
+            let names = Arc::make_mut(roster).names_mut();
             names.follow(&self.members, place.height.next(), self.rules_in_effect);
         }
 
@@ -429,28 +439,26 @@ impl Register {
     }
 
     fn of_numbers(&self, numbers: &BTreeSet<u32>) -> Vec<MemberId> {
-        let counts = |member: &Member| member.status.has_vote() && numbers.contains(&member.number);
+        let counts = |member: &Member| member.has_vote() && numbers.contains(&member.number);
         let found = self.members.iter().filter(|(_, member)| counts(member));
         found.map(|(id, _)| *id).collect()
     }
 
     /// Returns the number of voting members and the number of approvals that a motion needs.
     pub fn majority(&self) -> Majority {
-        let voters = self
-            .members
-            .values()
-            .filter(|member| member.status.has_vote());
+        let voters = self.members.values().filter(|member| member.has_vote());
         Majority::of(voters.count())
     }
 
     /// Returns whether the key `client` may submit application operations. On a version 2 ledger,
-    /// the identity key of a voting member is always allowed to submit them. A named client is
+    /// the identity key of a company is always allowed to submit them. A named client is
     /// allowed to only if it is listed, or if [`Register::admits_named_clients`].
     pub fn is_client(&self, client: &PublicKey) -> bool {
         let is_named = |roster: &Arc<Roster>| roster.names.present.contains_key(client);
         let listed = self.clients.as_ref();
         listed.is_none_or(|keys| keys.contains(client))
-            || self.knows_acts() && self.voter(client).is_ok()
+            || self.knows_acts() && self.joined(client).is_ok()
+            || self.partner_name(client).is_some()
             || self.admits_named_clients() && self.roster.as_ref().is_some_and(is_named)
     }
 
@@ -474,7 +482,7 @@ impl Register {
                     .get(key)
                     .is_some_and(|holder| holder.client.is_some())
             };
-            let named: usize = present.client_counts().sum();
+            let named = present.client_count();
             let unlisted = named - listed.iter().filter(is_named).count();
             return Some(listed.len() - 1 + unlisted);
         }
@@ -488,13 +496,14 @@ impl Register {
 
     /// Returns whether `key` may submit ledger operations. It must be the identity key of a member
     /// or an applicant. Members include those that are invited, leaving or excluded. An applicant
-    /// has asked to join, or is the subject of an open ballot to admit it.
+    /// has asked to join, or is the subject of an open ballot to admit it, or is invited as a partner.
     pub fn knows(&self, key: &PublicKey) -> bool {
         let id = MemberId::of(key);
         let is_newcomer = |ballot: &Ballot| ballot.motion.newcomer() == Some(key);
         self.members.contains_key(&id)
             || self.requests.contains_key(&id)
             || self.ballots.values().any(is_newcomer)
+            || self.is_invited_partner(key)
     }
 
     /// Returns the rules for the next view.

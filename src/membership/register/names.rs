@@ -1,4 +1,4 @@
-//! The names by which applications know members and their clients.
+//! The names by which applications know members, partners and their clients.
 //!
 //! Applications grant rights to names, so this module maps each key to its current name and keeps a
 //! bounded history of former names. See `docs/reference/ledger-operations.md`.
@@ -15,12 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use consortium_blocks::is_signer_name;
-use consortium_blocks::{Feature, Founder, LedgerRules, Signer, codec};
+use consortium_blocks::{Feature, Genesis, LedgerRules, Signer, codec};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::audit::largest_holders;
+use super::partners::{FIRST_PARTNER_NUMBER, Partners};
 use super::present_names::PresentNames;
 use super::rows::Fields;
 use super::{Member, Register, Status};
@@ -113,6 +114,11 @@ pub(super) struct Holder {
 }
 
 impl Holder {
+    /// Returns whether the key belongs to a partner or to one of its clients.
+    pub(super) fn is_of_partner(&self) -> bool {
+        self.number >= FIRST_PARTNER_NUMBER
+    }
+
     pub(super) fn signer(&self, key: &PublicKey) -> Signer {
         let key = *key;
         let member = self.member.as_str().into();
@@ -148,10 +154,13 @@ pub(super) struct Names {
     /// chain at which the name stopped applying.
     former: BTreeMap<(PublicKey, Moment), Holder>,
     /// Every member name that was ever assigned, in ASCII lower case.
-    taken: BTreeSet<String>,
+    pub(super) taken: BTreeSet<String>,
     /// The names that are waiting to be inherited. A member that replaces another one takes over
     /// its name after catching up. The map's key is the new member's serial number.
     heirs: BTreeMap<u32, String>,
+    /// What there is to know about the partners besides their keys. It is encoded apart.
+    #[serde(skip)]
+    pub(super) partners: Partners,
 }
 
 impl Names {
@@ -162,8 +171,8 @@ impl Names {
         names
     }
 
-    /// Updates the names so that, from the block at `height`, exactly the voting members and their
-    /// clients have a name.
+    /// Updates the names so that, from the block at `height`, exactly the members that have joined,
+    /// the partners and their clients have a name.
     pub(super) fn follow(
         &mut self,
         members: &BTreeMap<MemberId, Member>,
@@ -171,7 +180,11 @@ impl Names {
         rules: LedgerRules,
     ) {
         let since = Moment::start(height);
-        let voters = members.values().filter(|member| member.status.has_vote());
+
+        // A partner that is starting a member remains a partner until it has caught up.
+        let voters = members.values().filter(|member| {
+            member.status.has_joined() && self.partner_name(&member.identity).is_none()
+        });
         let voters: BTreeMap<u32, &Member> = voters.map(|voter| (voter.number, voter)).collect();
         let called = self.call(members, &voters);
 
@@ -197,7 +210,10 @@ impl Names {
 
         let stays = |key: &PublicKey, old: &Holder| {
             let new = wanted.get(key);
-            new.is_some_and(|new| (&new.member, &new.client) == (&old.member, &old.client))
+            match new {
+                Some(new) => (&new.member, &new.client) == (&old.member, &old.client),
+                None => old.is_of_partner(),
+            }
         };
         let gone = self.present.iter().filter(|(key, old)| !stays(key, old));
         for key in gone.map(|(key, _)| *key).collect::<Vec<_>>() {
@@ -223,7 +239,12 @@ impl Names {
         let mut called: BTreeMap<u32, String> =
             stay.map(|old| (old.number, old.member.clone())).collect();
         for (number, voter) in voters {
-            let give = || give(&mut self.taken, &voter.name, *number);
+            let give = || {
+                if self.partners.has_used(&voter.name) {
+                    return numbered(*number);
+                }
+                give(&mut self.taken, &voter.name, *number)
+            };
             called.entry(*number).or_insert_with(give);
         }
 
@@ -231,7 +252,7 @@ impl Names {
         // old member may leave before the new one has caught up.
         let mut before = std::mem::take(&mut self.heirs);
         let counts =
-            |member: &&Member| member.status.has_vote() || member.status == Status::Invited;
+            |member: &&Member| member.status.has_joined() || member.status == Status::Invited;
         for member in members.values().filter(counts) {
             let noted = before.remove(&member.number);
             if let Some(old) = &member.replaces {
@@ -260,7 +281,9 @@ impl Names {
             return;
         }
 
-        let account = |holder: &Holder| rules.has(Feature::FairAuditTrail).then_some(holder.number);
+        // All partners count as one holder, because a single member can admit many of them.
+        let is_fair = rules.has(Feature::FairAuditTrail);
+        let account = |holder: &Holder| is_fair.then_some(holder.number.min(FIRST_PARTNER_NUMBER));
         let largest = largest_holders(self.former.values().map(account));
         let former = self.former.iter();
         let candidates = former.filter(|(_, holder)| largest.contains(&account(holder)));
@@ -291,9 +314,9 @@ impl Names {
         self.former = former.collect();
     }
 
-    /// Returns whether a member has or had this name.
+    /// Returns whether a member or a partner has or had this name.
     pub(super) fn is_taken(&self, name: &str) -> bool {
-        self.taken.contains(&name.to_ascii_lowercase())
+        self.taken.contains(&name.to_ascii_lowercase()) || self.partners.has_used(name)
     }
 
     /// Returns the first name that `key` had between two positions in the chain.
@@ -312,23 +335,30 @@ impl Names {
             .filter(|(_, holder)| holder.client.is_some())
     }
 
-    /// Returns whether any client has been registered or any key has lost its name.
+    /// Returns whether any client or partner has been added or any key has lost its name.
     pub(super) fn is_touched(&self) -> bool {
-        !self.former.is_empty() || self.present.client_counts().next().is_some()
+        !self.former.is_empty() || self.present.client_count() > 0 || self.partners.is_touched()
     }
 
-    /// Encodes the names. The second part has the present names that do not fit into the first.
-    pub(super) fn encode(&self) -> (Vec<u8>, Vec<u8>) {
+    /// Encodes the names. The second part has the present names that do not fit into the first,
+    /// and the third has those of the partners and their clients.
+    pub(super) fn encode(&self) -> [Vec<u8>; 3] {
         // A list of pairs has the same encoding as a map.
-        let present = Vec::from_iter(self.present.iter());
+        let all = self.present.iter();
+        let (partners, present): (Vec<_>, Vec<_>) =
+            all.partition(|(_, holder)| holder.is_of_partner());
         let (first, rest) = present.split_at(present.len().min(ENCODED_NAMES_MAX));
         let names = (first, &self.former, &self.taken, &self.heirs);
-        (codec::encode(&names), codec::encode(&rest))
+        [
+            codec::encode(&names),
+            codec::encode(&rest),
+            codec::encode(&partners),
+        ]
     }
 
     /// Returns whether the second part of [`Names::encode`] has any names.
     pub(super) fn needs_second_part(&self) -> bool {
-        self.present.len() > ENCODED_NAMES_MAX
+        self.present.len() - self.present.partner_keys() > ENCODED_NAMES_MAX
     }
 
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
@@ -352,6 +382,10 @@ impl Names {
         for (number, name) in &self.heirs {
             out.number((*number).into()).text(name);
         }
+
+        if !self.partners.is_empty() {
+            self.partners.hash_into(out);
+        }
     }
 }
 
@@ -369,10 +403,15 @@ fn numbered(number: u32) -> String {
     format!("member#{number}")
 }
 
-/// The founders' names, indexed by their serial numbers. They are kept for version 1 ledgers, which
-/// do not store the names by which applications know members.
+/// What the register needs from the genesis document, and does not store.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Founders(Arc<[String]>);
+pub(super) struct Founders {
+    /// The founders' names, indexed by their serial numbers. They are kept for version 1 ledgers,
+    /// which do not store the names by which applications know members.
+    names: Arc<[String]>,
+    /// Whether they founded the ledger to continue another one.
+    pub(super) have_predecessor: bool,
+}
 
 /// Always returns true, so that this field is ignored when two membership registers are compared.
 /// The comparison already covers the chain id, which determines the founders.
@@ -387,11 +426,31 @@ impl Eq for Founders {}
 impl Register {
     /// Restores the founders' names from the genesis document after the register is loaded from
     /// storage.
-    pub fn recall(&mut self, founders: &[Founder]) {
+    pub fn recall(&mut self, genesis: &Genesis) {
         let mut taken = BTreeSet::new();
-        let names = (0..).zip(founders);
+        let names = (0..).zip(&genesis.founders);
         let names = names.map(|(number, founder)| give(&mut taken, &founder.name, number));
-        self.founders = Founders(names.collect());
+        self.founders = Founders {
+            names: names.collect(),
+            have_predecessor: genesis.successor_of.is_some(),
+        };
+    }
+
+    /// Returns everything about the members from which their names follow, or `None` below
+    /// format 7.
+    pub(super) fn name_claims(&self) -> Option<Vec<(MemberId, Status, Option<MemberId>)>> {
+        let claim = |(id, member): (&MemberId, &Member)| (*id, member.status, member.replaces);
+        let is_compared = self.rules_in_effect.has(Feature::Partners);
+        is_compared.then(|| self.members.iter().map(claim).collect())
+    }
+
+    /// Returns whether `other` shares its names with this register, so that no key can have
+    /// another name or account there. It takes constant time.
+    pub fn shares_names_with(&self, other: &Self) -> bool {
+        match (&self.roster, &other.roster) {
+            (Some(ours), Some(theirs)) => Arc::ptr_eq(&ours.names, &theirs.names),
+            (None, _) | (_, None) => false,
+        }
     }
 
     /// Corrects the positions at which names began and ended in the block at `height`, after the
@@ -401,7 +460,7 @@ impl Register {
         if !indices.is_empty()
             && let Some(roster) = &mut self.roster
         {
-            Arc::make_mut(roster).names.skip(height, indices);
+            Arc::make_mut(roster).names_mut().skip(height, indices);
         }
     }
 
@@ -455,12 +514,12 @@ impl Register {
     /// Returns a member's name on a version 1 ledger. Only founders' names are known to be unique,
     /// so other members are named by number.
     fn legacy_holder(&self, member: &Member) -> Option<Holder> {
-        if !member.status.has_vote() {
+        if !member.status.has_joined() {
             return None;
         }
 
         let number = member.number;
-        let name = self.founders.0.get(number as usize).cloned();
+        let name = self.founders.names.get(number as usize).cloned();
         let first_height = match member.admitted {
             Height(0) => Height(0),
             admitted => admitted.next(),
@@ -514,7 +573,8 @@ impl Register {
         };
 
         let present = &roster.names.present;
-        let identity = present.member(member)?;
+        let partner = || Some(present.partner(member)?.0);
+        let identity = present.member(member).or_else(partner)?;
         match client {
             Some(name) => present.client(present.get(identity)?.number, name).copied(),
             None => Some(*identity),
@@ -617,10 +677,20 @@ impl Register {
             None => Some(self.legacy_holder(member)?.member.into()),
         };
 
-        let voters = self
-            .members
-            .values()
-            .filter(|member| member.status.has_vote());
+        let voters = self.members.values().filter(|member| member.has_vote());
         voters.filter_map(name).collect()
+    }
+
+    /// Returns the names of the members that have joined, but have no vote yet.
+    pub fn newcomers_names(&self) -> BTreeSet<Arc<str>> {
+        let name =
+            |member: &Member| Some(self.current_name(&member.identity)?.signer.member()?.into());
+        let newcomers = self.members.values().filter(|member| member.is_newcomer);
+        newcomers.filter_map(name).collect()
+    }
+
+    /// Returns whether a member or a partner has this name now.
+    pub fn is_company(&self, name: &str) -> bool {
+        self.key_named(name, None).is_some()
     }
 }

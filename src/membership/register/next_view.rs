@@ -48,8 +48,8 @@ impl Register {
         self.footing().committee(seed)
     }
 
-    /// Returns the list for a reconfiguration block: every member with a vote and a key, in order
-    /// of id.
+    /// Returns the list for a reconfiguration block: every member that has joined and has a key, in
+    /// order of id.
     pub fn listed(&self) -> Vec<Listed> {
         self.members.values().filter_map(Member::listed).collect()
     }
@@ -96,7 +96,7 @@ impl Register {
         let is_new = |(id, stake): (&MemberId, &Stake)| self.base.members.get(id) != Some(stake);
         let goes = |id: &MemberId| {
             let member = self.members.get(id);
-            member.is_none_or(|member| !member.status.has_vote() || member.weight == 0)
+            member.is_none_or(|member| !member.status.has_joined() || member.weight == 0)
         };
 
         !self.renewals.is_empty()

@@ -378,7 +378,7 @@ impl Writer {
     }
 }
 
-fn read_bool(reader: &mut Reader<'_>) -> Result<bool, Malformed> {
+pub(super) fn read_bool(reader: &mut Reader<'_>) -> Result<bool, Malformed> {
     match reader.u8()? {
         0 => Ok(false),
         1 => Ok(true),

@@ -13,6 +13,7 @@ use consortium_crypto::PublicKey;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::names::{Holder, Moment};
+use super::partners::FIRST_PARTNER_NUMBER;
 
 thread_local! {
     static VISITED: Cell<u64> = const { Cell::new(0) };
@@ -24,12 +25,14 @@ pub fn names_visited_in_thread() -> u64 {
     VISITED.get()
 }
 
-/// The identity keys of the voting members, and the keys of their clients.
+/// The identity keys of the members and partners, and the keys of their clients.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PresentNames {
     holders: BTreeMap<PublicKey, Holder>,
     /// The identity keys by the members' names.
     members: BTreeMap<String, PublicKey>,
+    /// The same for the partners, which are kept apart so that a pass over the members skips them.
+    partners: BTreeMap<String, PublicKey>,
     /// The clients' keys by the serial number of their member, and then by their own names.
     clients: BTreeMap<u32, BTreeMap<String, PublicKey>>,
 }
@@ -63,6 +66,28 @@ impl PresentNames {
         self.members.get(name)
     }
 
+    /// Returns the identity key of the partner with this name, and its entry.
+    pub(super) fn partner(&self, name: &str) -> Option<(&PublicKey, &Holder)> {
+        self.holders.get_key_value(self.partners.get(name)?)
+    }
+
+    /// Returns the number of keys that all partners have, including their identity keys.
+    pub(super) fn partner_keys(&self) -> usize {
+        let clients = self.clients.range(FIRST_PARTNER_NUMBER..);
+        self.partners.len() + clients.map(|(_, own)| own.len()).sum::<usize>()
+    }
+
+    /// Returns the number of clients that all members and partners have.
+    pub(super) fn client_count(&self) -> usize {
+        self.holders.len() - self.members.len() - self.partners.len()
+    }
+
+    /// Returns the keys of the clients of the company with this serial number.
+    pub(super) fn client_keys(&self, company: u32) -> Vec<PublicKey> {
+        let own = self.clients.get(&company).into_iter();
+        own.flat_map(BTreeMap::values).copied().collect()
+    }
+
     /// Returns the key of a client of the member with the serial number `member`.
     pub(super) fn client(&self, member: u32, name: &str) -> Option<&PublicKey> {
         self.clients.get(&member)?.get(name)
@@ -75,7 +100,8 @@ impl PresentNames {
 
     /// Iterates over the numbers of clients that the members have.
     pub(super) fn client_counts(&self) -> impl Iterator<Item = usize> {
-        self.clients.values().map(BTreeMap::len)
+        let members = self.clients.range(..FIRST_PARTNER_NUMBER);
+        members.map(|(_, own)| own.len())
     }
 
     /// Gives `key` a name, in place of any that it has.
@@ -86,6 +112,7 @@ impl PresentNames {
                 let own = self.clients.entry(holder.number).or_default();
                 own.insert(name.clone(), key)
             }
+            None if holder.is_of_partner() => self.partners.insert(holder.member.clone(), key),
             None => self.members.insert(holder.member.clone(), key),
         };
         self.holders.insert(key, holder);
@@ -95,6 +122,7 @@ impl PresentNames {
         let holder = self.holders.remove(key)?;
         let Some(name) = &holder.client else {
             self.members.remove(&holder.member);
+            self.partners.remove(&holder.member);
             return Some(holder);
         };
 
@@ -124,6 +152,7 @@ impl Clone for PresentNames {
         Self {
             holders: self.holders.clone(),
             members: self.members.clone(),
+            partners: self.partners.clone(),
             clients: self.clients.clone(),
         }
     }

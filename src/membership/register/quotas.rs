@@ -88,6 +88,9 @@ pub enum Charge {
     Former(PublicKey),
     /// Counts the [`Charge::Former`] marks on keys that belonged to this member.
     Retired(u32),
+    /// The same for the keys of the partners that this account paid for. They are counted apart, so
+    /// that a partner cannot keep its sponsor from replacing a key.
+    RetiredByPartners(u32),
 }
 
 /// The voted shares, and the number of transactions of each charge by the height at which it ends.
@@ -145,6 +148,7 @@ impl Quotas {
                 Charge::Reserve(member) => out.number(1).number(u64::from(*member)),
                 Charge::Former(key) => out.number(2).raw(key.as_bytes()),
                 Charge::Retired(member) => out.number(3).number(u64::from(*member)),
+                Charge::RetiredByPartners(payer) => out.number(4).number(u64::from(*payer)),
             };
             out.number(until.0).number(*count);
         }
@@ -158,13 +162,12 @@ impl Register {
         roster.map_or_else(Shares::default, |roster| roster.quotas.shares.clone())
     }
 
-    /// Iterates over the keys that have a name, each with its member's serial number and name.
-    pub fn accounts(&self) -> impl Iterator<Item = (&PublicKey, u32, &str)> {
-        let holders = self
-            .roster
-            .iter()
-            .flat_map(|roster| roster.names.present.iter());
-        holders.map(|(key, holder)| (key, holder.number, holder.member.as_str()))
+    /// Iterates over the keys that have a name, each with its [`Register::account_of`].
+    pub fn accounts(&self) -> impl Iterator<Item = (&PublicKey, u32)> {
+        self.roster.iter().flat_map(|roster| {
+            let holders = roster.names.present.iter();
+            holders.map(|(key, holder)| (key, roster.names.account(holder)))
+        })
     }
 
     /// Iterates over the serial numbers and names of the members that [`Register::accounts`] has.
@@ -176,9 +179,17 @@ impl Register {
         members.map(|holder| (holder.number, holder.member.as_str()))
     }
 
-    /// Returns the serial number of the member under whose name `key` signs.
+    /// Returns the serial number of the member under whose name `key` signs. For the key of a
+    /// partner, it is that of the sponsor, or [`UNSPONSORED`](super::UNSPONSORED).
     pub fn account_of(&self, key: &PublicKey) -> Option<u32> {
-        Some(self.roster.as_ref()?.names.present.get(key)?.number)
+        let names = &self.roster.as_ref()?.names;
+        Some(names.account(names.present.get(key)?))
+    }
+
+    /// Returns the charge that counts the mark on `key` once it has lost its present name.
+    pub fn retirement_of(&self, key: &PublicKey) -> Option<Charge> {
+        let names = &self.roster.as_ref()?.names;
+        Some(names.retirement(names.present.get(key)?))
     }
 
     /// Returns the number of transactions that `charge` has in the block at `height`.
@@ -189,14 +200,14 @@ impl Register {
         charges.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
-    /// Checks that the member with this serial number has fewer than `limit` marked earlier keys.
+    /// Checks that `marks` counts fewer than `limit` earlier keys.
     pub(super) fn check_retired_keys(
         &self,
-        member: u32,
+        marks: Charge,
         height: Height,
         limit: u64,
     ) -> Result<(), Refusal> {
-        if self.charged(Charge::Retired(member), height) < limit {
+        if self.charged(marks, height) < limit {
             Ok(())
         } else {
             Err(Refusal::Full)
@@ -220,7 +231,10 @@ impl Register {
             .flat_map(|roster| roster.quotas.charges.keys());
         let keys = charges.filter_map(move |(charge, until)| match charge {
             Charge::Former(key) => (*until >= height).then_some(key),
-            Charge::Departed(_) | Charge::Reserve(_) | Charge::Retired(_) => None,
+            Charge::Departed(_)
+            | Charge::Reserve(_)
+            | Charge::Retired(_)
+            | Charge::RetiredByPartners(_) => None,
         });
         keys.collect::<BTreeSet<_>>().into_iter()
     }

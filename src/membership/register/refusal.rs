@@ -81,6 +81,14 @@ refusals! {
     NotAsked = 280, "no threshold key generation expects this contribution from this member";
     /// Only a committee member can request a new consensus key.
     NoSeat = 278, "the member has no seat in the current view";
+    /// The signer is a partner, or a newcomer whose member has never caught up.
+    NoVote = 288, "this company has no vote, because no member of it has caught up";
+    /// The signer belongs to a partner whose sponsor has left or has suspended it.
+    NoSponsor = 289, "no member sponsors this partner";
+    /// The key is not invited as this partner, or the partner has not asked for this sponsor.
+    NotInvited = 290, "there is no such invitation or request for a sponsor";
+    /// Another company has, had or is about to get the name.
+    NameUsed = 291, "this name belongs to another company";
 }
 
 impl Refusal {

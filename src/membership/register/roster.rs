@@ -2,6 +2,7 @@
 //! and the ballots on application operations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_committee::{Height, MemberId};
@@ -17,7 +18,8 @@ use super::{BALLOT_BLOCKS_MAX, Register};
 /// The names and application ballots of a version 2 ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Roster {
-    pub(super) names: Names,
+    /// There can be thousands of names, so they are shared until one of them changes.
+    pub(super) names: Arc<Names>,
     pub(super) ballots: BTreeMap<Digest, ApplicationBallot>,
     pub(super) quotas: Quotas,
     /// The name in each open ballot on a named invitation. It is not hashed, because the id of the
@@ -27,6 +29,10 @@ pub(super) struct Roster {
 }
 
 impl Roster {
+    pub(super) fn names_mut(&mut self) -> &mut Names {
+        Arc::make_mut(&mut self.names)
+    }
+
     pub(super) fn times_and_limits_mut(&mut self) -> &mut TimesAndLimits {
         self.times_and_limits.is_used = true;
         &mut self.times_and_limits
@@ -62,8 +68,8 @@ impl Roster {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ApplicationBallot {
-    /// The operation that the application executes if the ballot passes. For a ballot on shares,
-    /// it is the encoded [`Act::MoveShares`](super::Act::MoveShares), which the ledger executes.
+    /// The operation that the application executes if the ballot passes. For a ballot on shares or
+    /// on a partner, it is the encoded [`Act`](super::Act), which the ledger executes.
     pub operation: Bytes,
     /// The height at which the ballot was opened.
     pub opened: Height,

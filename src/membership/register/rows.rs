@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::names::{Founders, Holder, Names};
+use super::partners::Partners;
 use super::roster::Roster;
 use super::{Asked, Audit, Ballot, Footing, Generation, Member, Register, Slate, ThresholdKey};
 
@@ -158,7 +159,7 @@ impl Register {
             return clients;
         };
 
-        let (names, further_names) = roster.names.encode();
+        let [names, further_names, partner_names] = roster.names.encode();
         let ballots = codec::encode(&roster.ballots);
 
         let mut row = Vec::new();
@@ -182,8 +183,12 @@ impl Register {
             codec::encode(&roster.times_and_limits),
             codec::encode(&self.audit.origins),
             further_names,
+            codec::encode(&newcomers(&self.members)),
+            roster.names.partners.encode(),
+            partner_names,
         ];
-        parts.extend(later.into_iter().take(later_parts(roster, &self.audit)));
+        let count = later_parts(roster, &self.audit, &self.members);
+        parts.extend(later.into_iter().take(count));
 
         for part in parts {
             let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
@@ -210,7 +215,7 @@ impl Register {
         let mut core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
         let (rules_in_effect, since, clients) = split_rules(clients)?;
         let (unanimous_from, clients) = split_unanimity(clients)?;
-        let (clients, roster) = split_roster(clients, &mut core.audit)?;
+        let (clients, roster) = split_roster(clients, &mut core)?;
         let clients: Option<BTreeSet<PublicKey>> = codec::decode(clients, ENCODED_BYTES_MAX)?;
         let frozen: Option<Slate> = codec::decode(frozen, ENCODED_BYTES_MAX)?;
         let generation: Option<Generation> = codec::decode(generation, ENCODED_BYTES_MAX)?;
@@ -362,10 +367,10 @@ fn split_unanimity(row: &[u8]) -> Result<(Option<ViewId>, &[u8]), DecodeError> {
 }
 
 /// Splits the clients row into the encoded clients and, on version 2, the names and application
-/// ballots. It adds the origins of the entries to `audit`.
+/// ballots. It adds the origins of the audit entries and the marks of the newcomers to `core`.
 fn split_roster<'a>(
     row: &'a [u8],
-    audit: &mut Audit,
+    core: &mut Core,
 ) -> Result<(&'a [u8], Option<Roster>), DecodeError> {
     let Some(rest) = row.strip_prefix(&[WITH_ROSTER]) else {
         return Ok((row, None));
@@ -391,33 +396,54 @@ fn split_roster<'a>(
     let further_names: BTreeMap<PublicKey, Holder> = decode_or_default(later.get(4))?;
     names.present.extend(further_names);
 
+    let newcomers: Vec<MemberId> = decode_or_default(later.get(5))?;
+    for id in newcomers {
+        let member = core.members.get_mut(&id);
+        member.ok_or(DecodeError::NotCanonical)?.is_newcomer = true;
+    }
+
+    if let Some(partners) = later.get(6) {
+        names.partners = Partners::decode(partners)?;
+    }
+    let partner_names: BTreeMap<PublicKey, Holder> = decode_or_default(later.get(7))?;
+    names.present.extend(partner_names);
+
     let roster = Roster {
-        names,
+        names: Arc::new(names),
         ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
         quotas: decode_or_default(later.first())?,
         invitations: decode_or_default(later.get(1))?,
         times_and_limits: decode_or_default(later.get(2))?,
     };
-    audit.origins = decode_or_default(later.get(3))?;
+    core.audit.origins = decode_or_default(later.get(3))?;
 
-    if later.len() != later_parts(&roster, audit) || !audit.is_consistent() {
+    let count = later_parts(&roster, &core.audit, &core.members);
+    if later.len() != count || !core.audit.is_consistent() {
         return Err(DecodeError::NotCanonical);
     }
     Ok((clients, Some(roster)))
 }
 
-/// Returns how many of the parts that formats 3 to 5 added are stored. Empty parts at the end are
+/// Returns how many of the parts that formats 3 to 7 added are stored. Empty parts at the end are
 /// left out, so that the row of an earlier format stays the same.
-fn later_parts(roster: &Roster, audit: &Audit) -> usize {
+fn later_parts(roster: &Roster, audit: &Audit, members: &BTreeMap<MemberId, Member>) -> usize {
     let are_empty = [
         roster.quotas.is_empty(),
         roster.invitations.is_empty(),
         !roster.times_and_limits.is_used,
         audit.origins.is_empty(),
         !roster.names.needs_second_part(),
+        newcomers(members).is_empty(),
+        roster.names.partners.is_empty(),
+        roster.names.partners.sponsors.is_empty(),
     ];
     let last = are_empty.iter().rposition(|is_empty| !is_empty);
     last.map_or(0, |index| index + 1)
+}
+
+fn newcomers(members: &BTreeMap<MemberId, Member>) -> Vec<MemberId> {
+    let newcomers = members.iter().filter(|(_, member)| member.is_newcomer);
+    newcomers.map(|(id, _)| *id).collect()
 }
 
 fn decode_or_default<T>(part: Option<&&[u8]>) -> Result<T, DecodeError>
@@ -483,8 +509,9 @@ impl Fields<'_> {
                 .raw(certified.assemble.as_bytes());
         }
 
-        self.text(member.status.name())
-            .number(member.is_seated.into());
+        // Below format 7 there is no newcomer, so this number is then 0 or 1.
+        let flags = u64::from(member.is_seated) + 2 * u64::from(member.is_newcomer);
+        self.text(member.status.name()).number(flags);
         let replaced = member.replaces.map(|id| PublicKey(id.0));
         self.optional(replaced.as_ref());
     }

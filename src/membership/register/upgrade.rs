@@ -135,7 +135,7 @@ impl Register {
     }
 
     /// Iterates over the members whose consent counts. Members that are leaving or excluded are
-    /// among them, because they take part in consensus until the view changes.
+    /// among them, because they take part in consensus until the view changes. Newcomers are not.
     pub fn consenters(&self) -> impl Iterator<Item = (&MemberId, &Member)> {
         self.members.iter().filter(|(_, member)| counts(member))
     }
@@ -187,10 +187,7 @@ impl Register {
     /// member that has changed its identity key counts once, and can consent with either key.
     /// Otherwise it could raise the threshold by adding entries, which needs no vote.
     pub fn has_enough_consents(&self, signatures: &Signatures, announced: &[MemberId]) -> bool {
-        let voters = self
-            .members
-            .iter()
-            .filter(|(_, member)| member.status.has_vote());
+        let voters = self.members.iter().filter(|(_, member)| member.has_vote());
         let groups: [BTreeSet<&MemberId>; 4] = [
             self.consenters().map(|(id, _)| id).collect(),
             voters.map(|(id, _)| id).collect(),
@@ -221,5 +218,5 @@ impl Register {
 }
 
 fn counts(member: &Member) -> bool {
-    member.status != Status::Invited
+    member.status != Status::Invited && !member.is_newcomer
 }

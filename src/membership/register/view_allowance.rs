@@ -57,7 +57,7 @@ impl Register {
     fn view_charge(&self, signer: &PublicKey, operation: &[u8]) -> Option<(u32, u64)> {
         self.times_and_limits()?;
         let member = self.members.get(&MemberId::of(signer));
-        let member = member.filter(|member| member.status.has_vote())?;
+        let member = member.filter(|member| member.status.has_joined())?;
         let operation = Operation::from_bytes(operation).ok()?;
 
         // A member that has not caught up since its last rejoin has already paid for its view.

@@ -174,6 +174,16 @@ impl Register {
     /// invitation.
     fn check(&self, motion: &Motion, terms: Option<&Terms>) -> Result<(), Refusal> {
         match motion {
+            // A partner keeps its name when it starts a member, so it cannot inherit another.
+            Motion::Invite(identity) if let Some(own) = self.partner_name(identity) => {
+                if terms.is_some_and(|terms| terms.name != own) {
+                    return Err(Refusal::KeyUsed);
+                }
+                self.check_newcomer(identity, terms, 1, false)
+            }
+            Motion::Replace(_, identity) if self.partner_name(identity).is_some() => {
+                Err(Refusal::KeyUsed)
+            }
             Motion::Invite(identity) => {
                 // The newcomer would be called `member#N`, which is not what the voters saw.
                 let is_promised = |name: &str| {
@@ -192,7 +202,7 @@ impl Register {
                 self.check_newcomer(identity, terms, 1, false)
             }
             Motion::Replace(old, identity) => {
-                let weight = self.having_vote(old, Refusal::NoMember)?.weight;
+                let weight = self.having_joined(old, Refusal::NoMember)?.weight;
                 self.check_newcomer(identity, terms, weight, true)
             }
             Motion::Exclude(id) => {
@@ -236,7 +246,7 @@ impl Register {
             Some(Status::Invited) if may_be_invited => {}
             Some(Status::Invited) => return Err(Refusal::AlreadyInvited),
             Some(_) => {
-                self.having_vote(&id, Refusal::NoMember)?;
+                self.having_joined(&id, Refusal::NoMember)?;
                 return Err(Refusal::AlreadyListed);
             }
         }
@@ -247,14 +257,14 @@ impl Register {
 
         let mut newcomer = Member::invited(*identity, self.number, Height(0));
         if let Some(asked) = self.requests.get(&id) {
-            newcomer.join(asked.request.clone(), Height(0));
+            newcomer.join(asked.request.clone(), Height(0), self.rules_in_effect);
         }
         newcomer.set_terms(terms.cloned());
         self.check_room(newcomer.bytes(), weight)
     }
 
     fn check_weight(&self, id: &MemberId, weight: u32) -> Result<(), Refusal> {
-        let member = self.having_vote(id, Refusal::NoMember)?;
+        let member = self.having_joined(id, Refusal::NoMember)?;
         if weight > WEIGHT_MAX {
             return Err(Refusal::BadWeight);
         }
@@ -347,7 +357,12 @@ impl Register {
                 .insert(id, Member::invited(identity, number, height));
         }
 
+        let rules = self.rules_in_effect;
+        let partner_name = self.partner_name(&identity).map(str::to_owned);
         let member = self.member_mut(&id);
+        if let Some(name) = partner_name {
+            member.name = name;
+        }
         member.replaces = old.or(member.replaces);
         member.weight = weight.unwrap_or(member.weight);
         member.set_terms(terms);
@@ -358,7 +373,7 @@ impl Register {
         match asked.filter(is_permitted) {
             Some(Asked { request, .. }) => {
                 let key = request.key.key;
-                member.join(request, height);
+                member.join(request, height, rules);
                 self.note_joined(height, by, id, key);
             }
             None => self.note(height, Some(by), Some(id), Deed::Status(Status::Invited)),

@@ -76,6 +76,8 @@ pub fn operation(
             Act::StrikeClient(name) => format!("revoke the client {name:?}"),
             Act::LimitClient(name, Some(limit)) => format!("limit the client {name:?}: {limit}"),
             Act::LimitClient(name, None) => format!("lift the limit of the client {name:?}"),
+            Act::Partner(act) if act.is_motion() => vote(act.to_string()),
+            Act::Partner(act) => act.to_string(),
             Act::MoveApplication(operation) => vote(moved(&operation)),
             Act::MoveAbsence(absence) => {
                 let member = name(&absence.member(), name_of);

@@ -11,6 +11,7 @@ use consortium_util::{Malformed, Reader};
 
 use super::names::{CLIENTS_PER_MEMBER_MAX, FIRST_CLIENTS_MAX, Holder};
 use super::operation::{Writer, read_text};
+use super::partners::{FIRST_PARTNER_NUMBER, PARTNER_CLIENTS_MAX};
 use super::roster::Roster;
 use super::{Refusal, Register};
 
@@ -45,15 +46,15 @@ impl Roster {
         self.times_and_limits.limits.get(&name)
     }
 
-    /// Sets or lifts the limit of a client of the member with the serial number `member`.
+    /// Sets or lifts the limit of a client of `company`. A partner uses its sponsor's share.
     pub(super) fn set_limit(
         &mut self,
-        member: u32,
+        company: &Holder,
         client: String,
         limit: Option<WriteLimit>,
         rules: LedgerRules,
     ) -> Result<(), Refusal> {
-        let name = (member, client);
+        let name = (company.number, client);
         if self.times_and_limits.limits.get(&name) == limit.as_ref() {
             return Err(Refusal::NoChange);
         }
@@ -71,16 +72,27 @@ impl Roster {
         let members = BTreeSet::from_iter(self.names.present.members().map(|holder| holder.number));
         let share = (all_max / members.len().max(1)).clamp(1, own_max);
 
-        // The limits of members that have gone do not count, and are dropped.
+        let payer = self.names.partners.sponsors.payer(&company.member);
+        let sponsored = self.names.partners_of(payer).map(|partner| partner.number);
+        let sharers = BTreeSet::from_iter(sponsored.chain([self.names.account(company)]));
+
+        // The limits of members that have gone do not count, and are dropped. Those of a partner
+        // are dropped when it is removed.
+        let stays = |number: &u32| members.contains(number) || *number >= FIRST_PARTNER_NUMBER;
         let limits = &self.times_and_limits.limits;
-        let own = limits.keys().filter(|(number, _)| *number == member);
-        let all = limits.keys().filter(|(number, _)| members.contains(number));
-        if !limits.contains_key(&name) && (own.count() >= share || all.count() >= all_max) {
+        let count = |counts: &dyn Fn(&u32) -> bool| {
+            limits.keys().filter(|(number, _)| counts(number)).count()
+        };
+        let is_full = count(&|number| sharers.contains(number)) >= share
+            || count(&stays) >= all_max
+            || company.is_of_partner()
+                && count(&|number| *number == company.number) >= PARTNER_CLIENTS_MAX;
+        if is_full && !limits.contains_key(&name) {
             return Err(Refusal::Full);
         }
 
         let limits = &mut self.times_and_limits_mut().limits;
-        limits.retain(|(number, _), _| members.contains(number));
+        limits.retain(|(number, _), _| stays(number));
         limits.insert(name, limit);
         Ok(())
     }
@@ -93,7 +105,7 @@ impl Register {
         roster.limit_of(roster.names.present.get(key)?)
     }
 
-    /// Returns the limits of the current members' client names.
+    /// Returns the limits of the current companies' client names.
     pub fn write_limits(&self) -> WriteLimits {
         let Some(times_and_limits) = self.times_and_limits() else {
             return WriteLimits::new();
@@ -102,10 +114,19 @@ impl Register {
             return WriteLimits::new();
         }
 
-        let members = self
-            .roster
-            .iter()
-            .flat_map(|roster| roster.names.present.members());
+        let has_partners = times_and_limits
+            .limits
+            .keys()
+            .next_back()
+            .is_some_and(|(number, _)| *number >= FIRST_PARTNER_NUMBER);
+        let members = self.roster.iter().flat_map(|roster| {
+            let partners = has_partners.then(|| roster.names.all_partners());
+            roster
+                .names
+                .present
+                .members()
+                .chain(partners.into_iter().flatten())
+        });
         let members = members.map(|member| {
             let later = times_and_limits
                 .limits

@@ -14,16 +14,22 @@ pub fn entry(list: &Membership, id: MemberId) -> Option<&MemberEntry> {
 
 /// Returns the entry of the member `id`, unless it is only invited or is on its way out.
 pub fn voter(list: &Membership, id: MemberId) -> Option<&MemberEntry> {
-    entry(list, id).filter(|member| has_vote(member))
+    entry(list, id).filter(|member| has_joined(member))
 }
 
 pub fn address_of(member: &MemberEntry) -> &str {
     member.addresses.first().map_or("", String::as_str)
 }
 
+/// Returns whether the member has joined, and is not on its way out.
+pub fn has_joined(member: &MemberEntry) -> bool {
+    let joined = [Joining, CaughtUp, Seated];
+    joined.iter().any(|status| status.name() == member.status)
+}
+
+/// Like [`has_joined`], but excludes a newcomer that has never caught up.
 pub fn has_vote(member: &MemberEntry) -> bool {
-    let voting = [Joining, CaughtUp, Seated];
-    voting.iter().any(|status| status.name() == member.status)
+    has_joined(member) && !member.newcomer
 }
 
 /// Returns whether the member `id` has a seat, or has caught up and is not about to get one.

@@ -778,9 +778,7 @@ fn the_document_names_every_code_of_a_result() {
     let known = (0..=255).filter(|code| records::Code::try_from(*code).is_ok());
     let known = known.map(|code| (json!(code), json!(records::code_name(code))));
     assert_eq!(described("RecordsCode"), known.collect::<Vec<_>>());
-    let mut known: Vec<Refusal> = Refusal::ALL.to_vec();
-    known.sort_by_key(|refusal| refusal.code());
-    let known = known
+    let known = Refusal::ALL
         .iter()
         .map(|refusal| (json!(refusal.code()), json!(refusal)));
     let of_clients = ClientRefusal::ALL
@@ -789,8 +787,9 @@ fn the_document_names_every_code_of_a_result() {
     let of_limits = LimitRefusal::ALL
         .iter()
         .map(|refusal| (json!(refusal.code()), json!(refusal)));
-    let known = known.chain(of_clients).chain(of_limits);
-    assert_eq!(described("LedgerCode"), known.collect::<Vec<_>>());
+    let mut known = Vec::from_iter(known.chain(of_clients).chain(of_limits));
+    known.sort_by_key(|(code, _)| code.as_u64());
+    assert_eq!(described("LedgerCode"), known);
 }
 
 /// Orders to send a user event that no member takes.

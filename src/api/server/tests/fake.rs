@@ -562,7 +562,9 @@ impl Host for Fake {
                 identity: secret().public(),
                 consensus: None,
                 admitted: Height(0),
+                newcomer: false,
             }],
+            invited_partners: Vec::new(),
             ballots: vec![BallotEntry {
                 id: Digest::ZERO,
                 kind: "invite".into(),

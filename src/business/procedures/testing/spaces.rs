@@ -33,6 +33,8 @@ pub(crate) fn names(named: Named<'_>) -> Signers {
             client: parts.next(),
             key: key(*number).public(),
             since: Height(0),
+            partner: None,
+            newcomer: false,
         }
     };
     Signers {

@@ -9,7 +9,7 @@ use consortium_datadir::config::Config;
 use consortium_datadir::{forgettable, keys};
 use consortium_membership::Status;
 use consortium_membership::register::{Deed, Motion, Operation};
-use consortium_procedures::members::{entry, has_vote, obstacle};
+use consortium_procedures::members::{entry, has_joined, has_vote, obstacle};
 use consortium_procedures::votes::{propose, unless_overtaken};
 use tokio::time::{sleep, timeout};
 
@@ -38,7 +38,7 @@ pub(super) async fn leave<G: Governance>(
 
     let own = entry(&list, me);
     let is_leaving =
-        own.is_some_and(|member| !has_vote(member) && member.status != Status::Invited.name());
+        own.is_some_and(|member| !has_joined(member) && member.status != Status::Invited.name());
     let result = if is_leaving || is_former(&list, me) {
         G::on_departure(targets, me, Departure::Decided).await?;
         OperationResult::in_effect(Operation::Leave.name(), list.height)
@@ -121,7 +121,7 @@ pub(super) async fn remove<G: Governance>(
         } else {
             let voters = folders(common)?;
             let vote = propose(targets, &voters, &operation, &operation.to_bytes()).await;
-            let votes = |list: &Membership| entry(list, id).is_some_and(has_vote);
+            let votes = |list: &Membership| entry(list, id).is_some_and(has_joined);
             let change = unless_overtaken(targets, vote, |now| votes(&list) && !votes(now)).await?;
             OperationResult::of_change(operation.name(), change)
         }

@@ -145,6 +145,18 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             "a member gets a consensus key when it joins the committee; see ",
             list
         ],
+        Refusal::NoVote => next![
+            "a newcomer votes once its member has started and caught up; see ",
+            list
+        ],
+        Refusal::NoSponsor => next!["ask a member to become this partner's sponsor; see ", list],
+        Refusal::NotInvited => next![
+            "check the name and the key against the open invitations in ",
+            list
+        ],
+        Refusal::NameUsed => {
+            "choose another name. A name is never given twice, whatever its case".into()
+        }
         Refusal::NoKey => next!["get a new consensus key with ", Piece::Rejoin("--start")],
         Refusal::BadWeight => {
             "give a weight from 0 to 256. A member with weight 0 never joins the committee".into()

@@ -102,7 +102,7 @@ impl World {
     }
 
     fn has_vote(&self, index: usize) -> bool {
-        self.status(index).is_some_and(Status::has_vote)
+        self.status(index).is_some_and(Status::has_joined)
     }
 
     /// Returns whether the chain shows the effect of a membership change.
@@ -154,7 +154,7 @@ impl World {
         let count = faulty_max(seats.count_ones() as usize).max(1);
         for _ in 0..count {
             let free = seats
-                & self.membership_plan.having(Status::has_vote)
+                & self.membership_plan.having(Status::has_joined)
                 & !self.membership_plan.busy();
             let one = one_of(free, rng).map(act);
             self.begin_act(one, rng);
@@ -163,7 +163,7 @@ impl World {
 
     fn draw_act(&self, rng: &mut Rng) -> Option<Act> {
         let membership_plan = &self.membership_plan;
-        let listed = membership_plan.having(Status::has_vote) & !membership_plan.busy();
+        let listed = membership_plan.having(Status::has_joined) & !membership_plan.busy();
         let machines = (1 << (self.ground.options.members + self.ground.setting.newcomers)) - 1;
         let outside = machines & !membership_plan.known() & !membership_plan.busy();
 
@@ -332,7 +332,7 @@ impl World {
     /// Submits the approval of every voter that has not approved yet. Byzantine members approve
     /// half of the time.
     fn vote(&mut self, motion: &Motion, rng: &mut Rng) {
-        let voters = self.membership_plan.having(Status::has_vote);
+        let voters = self.membership_plan.having(Status::has_joined);
         let ballot = motion.ballot();
         let approvals: Vec<MemberId> = {
             let register = &self.membership_plan.register;

@@ -4,7 +4,8 @@
 //! The file contains the application's entries. It also contains the *name* (client key and
 //! sequence number) of each transaction that the earlier ledger executed and that has not expired.
 //! Until such a transaction would have expired, the successor executes no transaction with the same
-//! name, so nothing executes twice. From format 4, the file also has the ids that are remembered.
+//! name, so nothing executes twice. From format 4, the file also has the ids that are remembered,
+//! and from format 7 the partners.
 //!
 //! The genesis file contains a digest of the names and of the application's state digest.
 //! `src/consortium/FORMATS.md` specifies the format.
@@ -18,6 +19,7 @@
 
 mod file;
 mod ids;
+mod partners;
 
 use std::fmt;
 use std::fs::{self, File};
@@ -32,7 +34,7 @@ use consortium_blocks::Genesis;
 use consortium_blocks::quota::Resource;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher};
-use consortium_membership::register::Register;
+use consortium_membership::register::{Inheritance, Register};
 use consortium_replica::Ledger;
 use consortium_replica::ledger::{IdChunk, IdScope};
 use consortium_util::fs::{FileMode, draft_path, lock_empty_draft, replace_file, sync_parent};
@@ -43,6 +45,8 @@ use crate::store::page_store;
 
 /// The version of the digest's format.
 const VERSION: u8 = 1;
+/// The version from format 7, in which the partners come first.
+const VERSION_WITH_PARTNERS: u8 = 2;
 /// The extension of the file in which a member notes the application's state digest.
 const CHECKED: &str = "checked";
 const BUFFER_BYTES: usize = 64 << 10;
@@ -54,6 +58,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 pub struct PredecessorState {
     names: Arc<Names>,
     ids: Ids,
+    partners: Option<Arc<Inheritance>>,
     source: EntrySource,
     /// The membership list of the captured ledger. A state file does not store it.
     register: Option<Arc<Register>>,
@@ -129,6 +134,7 @@ impl PredecessorState {
         Self {
             names: Arc::new(names),
             ids: ledger.ids_for_successor(),
+            partners: ledger.register().inheritance().map(Arc::new),
             source: EntrySource::Application(application),
             register: Some(Arc::clone(ledger.register())),
             end_us: Some(ledger.tip().timestamp_us),
@@ -236,10 +242,16 @@ impl PredecessorState {
         };
 
         let path = Self::path(document);
-        let (ids, names, entries) = read(&path).map_err(|error| unreadable(&path, error.into()))?;
+        let Contents {
+            partners,
+            ids,
+            names,
+            entries,
+        } = read(&path).map_err(|error| unreadable(&path, error.into()))?;
         let digest = state_digest(entries).map_err(|error| unreadable(&path, error))?;
 
-        let got = whole_digest(genesis.parameters.application_name(), &digest, &names, &ids);
+        let application_name = genesis.parameters.application_name();
+        let got = whole_digest(application_name, &digest, &names, &ids, partners.as_ref());
         let want = predecessor.state_digest;
         if got != want {
             return Err(PredecessorStateError::Other { path, got, want });
@@ -255,6 +267,7 @@ impl PredecessorState {
         Ok(Some(Self {
             names: Arc::new(names),
             ids,
+            partners: partners.map(Arc::new),
             source: EntrySource::File { path, digest },
             register: None,
             end_us: None,
@@ -263,19 +276,35 @@ impl PredecessorState {
 
     /// Returns the digest that identifies this state in a genesis file.
     pub fn digest(&self, name: &str, application: &dyn Application) -> Digest {
-        whole_digest(name, &application.state_digest(), &self.names, &self.ids)
+        let partners = self.partners.as_deref();
+        whole_digest(
+            name,
+            &application.state_digest(),
+            &self.names,
+            &self.ids,
+            partners,
+        )
     }
 
-    /// Gives `ledger` the inherited transactions, and the inherited ids if it is at genesis. At a
-    /// later height, those ids are part of its own state.
+    /// Gives `ledger` the inherited transactions and partners, and the inherited ids if it is at
+    /// genesis. At a later height, those ids are part of its own state.
     pub fn pass_to(&self, ledger: Ledger) -> Ledger {
-        let ledger = ledger.inheriting(self.names());
+        let ledger = self.pass_to_stored(ledger);
         if ledger.height() > Height(0) {
             return ledger;
         }
 
         let ledger = ledger.with_ids(IdScope::Agreed, self.ids.clone());
         ledger.expect("the ids must come from a ledger, or from a file that has been checked")
+    }
+
+    /// Like [`PredecessorState::pass_to`], for a ledger from a database, which has the ids.
+    pub fn pass_to_stored(&self, ledger: Ledger) -> Ledger {
+        let ledger = ledger.inheriting(self.names());
+        match &self.partners {
+            Some(partners) => ledger.with_inheritance(partners),
+            None => ledger,
+        }
     }
 
     /// Returns the client key and sequence number of each inherited transaction, with its expiry.
@@ -300,7 +329,7 @@ impl PredecessorState {
     fn entries(&self) -> io::Result<Box<dyn Iterator<Item = Entry> + '_>> {
         Ok(match &self.source {
             EntrySource::Application(application) => Box::new(application.entries().map(Ok)),
-            EntrySource::File { path, .. } => Box::new(read(path)?.2),
+            EntrySource::File { path, .. } => Box::new(read(path)?.entries),
         })
     }
 
@@ -354,6 +383,7 @@ impl PredecessorState {
             let entries = self
                 .entries()?
                 .inspect(|entry| progress(entry_bytes(entry)));
+            partners::write(out, self.partners.as_deref())?;
             ids::write(out, &self.ids)?;
             file::write(out, &self.names, entries)
         });
@@ -381,9 +411,21 @@ fn whole_digest(
     state_digest: &Digest,
     names: &Names,
     ids: &[Arc<IdChunk>],
+    partners: Option<&Inheritance>,
 ) -> Digest {
     let mut hasher = Hasher::new(Domain::Carried);
-    hasher.update(&[VERSION]);
+    match partners {
+        Some(partners) => {
+            let bytes = partners.to_bytes();
+            hasher.update(&[VERSION_WITH_PARTNERS]);
+            hasher.update(&(bytes.len() as u64).to_le_bytes());
+            hasher.update(&bytes);
+        }
+        None => {
+            hasher.update(&[VERSION]);
+        }
+    }
+
     hasher.update(&(application_name.len() as u64).to_le_bytes());
     hasher.update(application_name.as_bytes());
     hasher.update(state_digest.as_bytes());
@@ -407,14 +449,34 @@ fn noted_digest(document: &Path) -> Option<Digest> {
     text.trim().parse().ok()
 }
 
-fn read(path: &Path) -> io::Result<(Ids, Names, file::Entries<BufReader<File>>)> {
+/// The parts of a state file, in their order.
+struct Contents {
+    partners: Option<Inheritance>,
+    ids: Ids,
+    names: Names,
+    entries: file::Entries<BufReader<File>>,
+}
+
+fn read(path: &Path) -> io::Result<Contents> {
     let input = File::open(path)?;
     let bytes = input.metadata()?.len();
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
 
+    let partners = partners::read(&mut input)?;
+
+    // Seeking empties the buffer, so that it cannot end within the head of the next part.
+    let position = input.stream_position()?;
+    input.seek(io::SeekFrom::Start(position))?;
     let ids = ids::read(&mut input)?;
+
     let rest = bytes.saturating_sub(input.stream_position()?);
-    file::read(input, rest).map(|(names, entries)| (ids, names, entries))
+    let (names, entries) = file::read(input, rest)?;
+    Ok(Contents {
+        partners,
+        ids,
+        names,
+        entries,
+    })
 }
 
 fn entry_bytes(entry: &Entry) -> u64 {

@@ -141,7 +141,6 @@ fn add_clients(
     let mut changes = Vec::from_iter(register.name_changes());
     changes.sort_unstable();
 
-    let current = register.voters_names();
     for change in newest_of_each(changes, |change| change.member, CLIENT_CHANGES_MAX) {
         let name = format!("{}/{}", change.member, change.client);
         let entry = found.add_client(change.height, change.key, &name, change.is_named);
@@ -150,7 +149,7 @@ fn add_clients(
             .map(|id| NamedMember::new(*id, label(id)));
 
         // The client of a former member may have lost its name without anyone revoking it.
-        let is_by_member = change.is_named || current.contains(change.member);
+        let is_by_member = change.is_named || register.is_company(change.member);
         entry.by = if is_by_member {
             entry.member.clone()
         } else {
@@ -238,13 +237,16 @@ fn proposer(register: &Register, id: &Digest) -> Option<MemberId> {
         .filter(|(_, member)| member.number == number);
     // A member that has changed its identity key has two entries until the next view.
     members
-        .max_by_key(|(_, member)| member.status.has_vote())
+        .max_by_key(|(_, member)| member.status.has_joined())
         .map(|(id, _)| *id)
 }
 
 fn describe_moved(genesis: &Genesis, application: &dyn Application, operation: &[u8]) -> String {
     if let Ok(Act::MoveShares(change)) = Act::from_bytes(operation) {
         return format!("set the {}", words::shares(&change));
+    }
+    if let Ok(Act::Partner(act)) = Act::from_bytes(operation) {
+        return act.to_string();
     }
 
     let name = genesis.parameters.application_name();

@@ -29,9 +29,13 @@ pub(super) fn of_application(
     let open = ballots.filter(|(id, ballot)| is_open(register, id, ballot.opened, height));
     let entries = open.map(|(id, ballot)| {
         let (approvals, rejections) = register.votes_on(ballot);
+        let kind = match Act::from_bytes(&ballot.operation) {
+            Ok(Act::Partner(act)) => act.name(),
+            Ok(_) | Err(_) => "application",
+        };
         BallotEntry {
             id: *id,
-            kind: "application".into(),
+            kind: kind.into(),
             what: describe(application, &ballot.operation),
             member: None,
             name: None,
@@ -67,6 +71,9 @@ pub(super) fn of_shares(register: &Register, height: Height) -> Vec<ShareBallot>
 fn describe(application: &dyn Application, operation: &[u8]) -> String {
     if let Ok(Act::MoveShares(change)) = Act::from_bytes(operation) {
         return words::shares(&change);
+    }
+    if let Ok(Act::Partner(act)) = Act::from_bytes(operation) {
+        return act.to_string();
     }
     format!("application {}", readable_json(application, operation))
 }

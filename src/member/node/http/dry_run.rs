@@ -39,6 +39,8 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     let signers = Signers::new(vec![signer], Arc::new(register.voters_names()))
         .under(rules)
         .founded_with(&parts.who.genesis.parameters)
+        .with_newcomers(Arc::new(register.newcomers_names()))
+        .with_partners(register.sponsors())
         .with_shares(Arc::new(register.shares()))
         .with_limits(Arc::new(register.write_limits()))
         .with_names(register.name_lookup());

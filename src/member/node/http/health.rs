@@ -101,7 +101,7 @@ pub(super) fn open_ballots(parts: &Parts) -> Vec<Decision<Digest>> {
     let me = parts.who.me;
     let may_vote = register
         .get(&me)
-        .is_some_and(|member| member.status.has_vote());
+        .is_some_and(consortium_membership::register::Member::has_vote);
     let is_open = |id: &Digest, opened| super::ballots::is_open(&register, id, opened, height);
 
     let on_members = register

@@ -255,6 +255,14 @@ pub(super) fn membership_at(
                 height,
             ))
             .collect(),
+        invited_partners: register
+            .invited_partners()
+            .map(|(key, name, sponsor)| consortium_api::InvitedPartner {
+                name: name.into(),
+                key: *key,
+                sponsor: sponsor.into(),
+            })
+            .collect(),
         history: if history {
             let entries = register.audit().entries();
             entries
@@ -279,6 +287,7 @@ fn member_entry(id: &MemberId, member: &Member) -> MemberEntry {
         identity: member.identity,
         consensus: member.consensus(),
         admitted: member.admitted,
+        newcomer: member.is_newcomer,
     }
 }
 

@@ -4,17 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use consortium_api::{Problem, Refusal, SignerEntry, Signers};
+use consortium_api::{PartnerEntry, Problem, Refusal, SignerEntry, Signers};
 use consortium_blocks::Signer;
+use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
-use consortium_membership::register::Named;
+use consortium_membership::register::{Named, Register};
 
 use crate::handle::Parts;
 
 /// Returns every key that currently has a name.
 pub(super) fn named(parts: &Parts) -> Signers {
     let (height, register) = parts.shared_status.register();
-    let signers = register.named().iter().filter_map(entry).collect();
+    let named = register.named().into_iter();
+    let signers = named.filter_map(|named| entry(&register, &named)).collect();
     Signers { height, signers }
 }
 
@@ -29,7 +31,7 @@ pub(super) fn among(parts: &Parts, names: &[String]) -> Signers {
 
     let keys = BTreeSet::from_iter(names.iter().filter_map(key_of));
     let named = keys.iter().filter_map(|key| register.current_name(key));
-    let mut signers = Vec::from_iter(named.filter_map(|named| entry(&named)));
+    let mut signers = Vec::from_iter(named.filter_map(|named| entry(&register, &named)));
     signers.sort_by(|a, b| (&a.member, &a.client).cmp(&(&b.member, &b.client)));
     Signers { height, signers }
 }
@@ -42,7 +44,7 @@ pub(super) fn not_listed(parts: &Parts, key: &PublicKey) -> Problem {
     if let Some((former, until)) = register.lost_name(key) {
         let name = former.name().unwrap_or_default();
         let member = former.account();
-        let (what, help) = if !register.voters_names().contains(member) {
+        let (what, help) = if !register.is_company(member) {
             (
                 "lost its name",
                 "Its member has left or was removed. Sign with a key of a current member.",
@@ -72,7 +74,18 @@ pub(super) fn not_listed(parts: &Parts, key: &PublicKey) -> Problem {
     problem
 }
 
-fn entry(Named { signer, since, .. }: &Named) -> Option<SignerEntry> {
+fn entry(register: &Register, Named { signer, since, .. }: &Named) -> Option<SignerEntry> {
+    let key = signer.key()?;
+    let partner = register
+        .partner_name(key)
+        .and_then(|name| register.partner(name));
+    let is_identity = matches!(signer, Signer::Member { .. });
+    let is_newcomer = || {
+        register
+            .get(&MemberId::of(key))
+            .is_some_and(|member| member.is_newcomer)
+    };
+
     Some(SignerEntry {
         name: signer.name()?,
         member: signer.member()?.to_owned(),
@@ -80,7 +93,13 @@ fn entry(Named { signer, since, .. }: &Named) -> Option<SignerEntry> {
             Signer::Client { name, .. } => Some(name.to_string()),
             Signer::Key(_) | Signer::Member { .. } | Signer::Vote | _ => None,
         },
-        key: *signer.key()?,
+        key: *key,
         since: *since,
+        partner: partner.map(|partner| PartnerEntry {
+            sponsor: partner.sponsor.into(),
+            sponsored: partner.is_sponsored,
+            asked: partner.asked.map(str::to_owned),
+        }),
+        newcomer: is_identity && is_newcomer(),
     })
 }

@@ -37,6 +37,8 @@ const IDS: &str = "ids";
 pub(super) fn usage(parts: &Parts) -> Usage {
     let (_, register) = parts.shared_status.register();
     let members = register.voters_names();
+    let newcomers = register.newcomers_names();
+    let sponsors = register.sponsors();
     let shares = register.shares();
     let rules = register.rules_in_effect();
     let reader = parts.latest.get();
@@ -73,8 +75,18 @@ pub(super) fn usage(parts: &Parts) -> Usage {
     {
         let division = Division::new(limit, &members).voted(&shares, resource);
         let division = usage.has_shares.then_some(division);
-        let names = members.iter().map(|name| &**name).chain([UNNAMED]);
-        let mut report = report(resource, limit, division, names.collect(), used, departed);
+        let names = members
+            .union(&newcomers)
+            .map(|name| &**name)
+            .chain([UNNAMED]);
+
+        // What a partner stores counts for its sponsor.
+        let used = sponsors.by_payer(used.iter().map(|(account, used)| (account.as_str(), *used)));
+        let used = BTreeMap::from_iter(
+            used.into_iter()
+                .map(|(payer, used)| (payer.to_owned(), used)),
+        );
+        let mut report = report(resource, limit, division, names.collect(), &used, departed);
         usage.warnings.extend(warnings(&report));
 
         let history = &parts.usage_history;
@@ -110,7 +122,11 @@ fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
     let resource = Resource::Transactions;
     let limit = ids_limit(parameters, rules);
     let division = Some(Division::new(limit, &members).voted(&shares, resource));
-    let names = members.iter().map(|name| &**name).chain([UNNAMED]);
+    let newcomers = register.newcomers_names();
+    let names = members
+        .union(&newcomers)
+        .map(|name| &**name)
+        .chain([UNNAMED]);
     let used = parts.shared_status.ids();
     let none = BTreeMap::new();
 
@@ -125,7 +141,9 @@ fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
 pub(super) fn lacks_room_for_ids(parts: &Parts, client: &PublicKey) -> bool {
     let (height, register) = parts.shared_status.register();
     let signer = register.signer(client, height.next());
-    ids_report(parts).is_some_and(|report| !has_room(&report, signer.member(), false))
+    let sponsors = register.sponsors();
+    let payer = signer.member().map(|company| sponsors.payer(company));
+    ids_report(parts).is_some_and(|report| !has_room(&report, payer, false))
 }
 
 /// Returns whether the ledger has shares, and the account of `client` has room for more remembered
@@ -137,7 +155,9 @@ pub(super) fn has_room_to_remember(parts: &Parts, client: &PublicKey) -> bool {
     let mut reports = usage.resources.iter();
     let report = reports.find(|report| report.resource == Resource::Transactions.name());
     let had_name = register.charged(Charge::Former(*client), height.next()) > 0;
-    usage.has_shares && report.is_some_and(|report| has_room(report, signer.member(), had_name))
+    let sponsors = register.sponsors();
+    let payer = signer.member().map(|company| sponsors.payer(company));
+    usage.has_shares && report.is_some_and(|report| has_room(report, payer, had_name))
 }
 
 /// Returns whether a key of `member` has room. A key that has recently lost its name has no share.

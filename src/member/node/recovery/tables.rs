@@ -146,7 +146,7 @@ fn load(
     };
     let ledger = match Ledger::restore(opening.genesis, standing.parts, register, entries) {
         Ok(ledger) => match opening.carried {
-            Some(carried) => ledger.inheriting(carried.names()),
+            Some(carried) => carried.pass_to_stored(ledger),
             None => ledger,
         },
         Err(error) => return Ok(Err(Damaged(error.to_string()))),

@@ -228,7 +228,7 @@ fn one_members_former_clients_do_not_push_out_anothers() {
         names.end(&key(n), at(n + 1), LedgerRules::new(4, 0));
     }
     let mut register = Land::fourth(4).register;
-    Arc::make_mut(register.roster.as_mut().expect("names")).names = names;
+    Arc::make_mut(register.roster.as_mut().expect("names")).names = Arc::new(names);
     let is_known = [0, 3, 4].map(|n| register.lost_name(&key(n)).is_some());
     assert_eq!(is_known, [true, false, true]);
 }

@@ -232,7 +232,7 @@ fn members_with_thousands_of_clients_leave_every_other_its_first_128() {
     land.register.switch_to(LedgerRules::new(5, 0), Height(1));
     let fill = |land: &mut Land, member: u16, count: usize| {
         let roster = Arc::make_mut(land.register.roster.as_mut().expect("names"));
-        let present = &mut roster.names.present;
+        let present = &mut roster.names_mut().present;
         let identity = present
             .get(&secret(member).public())
             .expect("a founder")
@@ -293,9 +293,11 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
             client: Some(format!("{n:064}")),
             since: at(n),
         };
-        roster.names.present.insert(key(n), holder);
+        roster.names_mut().present.insert(key(n), holder);
         if n <= FORMER_NAMES_MAX {
-            roster.names.end(&key(n), at(n + 1), LedgerRules::default());
+            roster
+                .names_mut()
+                .end(&key(n), at(n + 1), LedgerRules::default());
         }
     }
     for n in 0..BALLOTS_MAX {

@@ -63,7 +63,7 @@ fn check(land: &Land) {
                 !is_same || one.number == other.number,
                 "keys are one member's"
             );
-            let both = one.status.has_vote() && other.status.has_vote();
+            let both = one.status.has_joined() && other.status.has_joined();
             assert!(one.number != other.number || !both, "a member has one vote");
         }
     }

@@ -9,7 +9,7 @@ use consortium_membership::Status;
 use consortium_membership::register::{Act, Invitation, Motion, Operation};
 
 use crate::ledger::Ledger;
-use crate::members::{entry, has_vote};
+use crate::members::{entry, has_joined};
 use crate::upgrade::{StatusError, require_format};
 use crate::votes::{Change, VoteError, propose, unless_overtaken};
 
@@ -49,7 +49,7 @@ impl Newcomer {
         };
 
         self.replaces.is_none()
-            && (has_vote(member) || member.status == Status::Invited.name())
+            && (has_joined(member) || member.status == Status::Invited.name())
             && self.name.as_ref().is_none_or(|name| *name == member.name)
     }
 }

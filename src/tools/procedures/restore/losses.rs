@@ -74,9 +74,19 @@ pub struct Succession<'a> {
 impl<'a> Succession<'a> {
     pub(super) fn new(
         register: &'a Register,
-        founders: BTreeMap<String, Option<PublicKey>>,
+        mut founders: BTreeMap<String, Option<PublicKey>>,
         show: fn(&[u8]) -> String,
     ) -> Self {
+        // The partners continue like founders, unless a founder has the same name or key.
+        let taken = Vec::from_iter(founders.values().flatten().copied());
+        for (name, _) in register.sponsors().iter() {
+            if let Some(key) = register.key_named(name, None)
+                && !taken.contains(&key)
+            {
+                founders.entry(name.to_owned()).or_insert(Some(key));
+            }
+        }
+
         let named = register.named().into_iter();
         let old = named.filter_map(|named| Some((named.signer.name()?, *named.signer.key()?)));
         Self {

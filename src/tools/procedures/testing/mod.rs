@@ -42,6 +42,7 @@ pub fn list(numbers: &[u8]) -> Membership {
         identity: key(*number).public(),
         consensus: None,
         admitted: Height(0),
+        newcomer: false,
     };
 
     Membership {
@@ -54,6 +55,7 @@ pub fn list(numbers: &[u8]) -> Membership {
         clients_count: None,
         members: numbers.iter().map(member).collect(),
         ballots: Vec::new(),
+        invited_partners: Vec::new(),
         history: Vec::new(),
     }
 }
