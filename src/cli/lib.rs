@@ -30,6 +30,7 @@ pub mod help;
 mod ignored_options;
 mod key_option;
 mod manual;
+mod partner_dir;
 mod service_member;
 pub mod shared;
 pub mod shell;
@@ -63,13 +64,17 @@ use self::shell::{output, program};
 pub fn main<E: Extension>(arguments: Vec<OsString>, commit: &str) -> ExitCode {
     program::set_name(arguments.first());
 
-    let cli = match args::parse::<E>(arguments.clone()) {
+    let mut cli = match args::parse::<E>(arguments.clone()) {
         Ok(cli) => service_member::select(cli),
         Err(error) => return explain(&error, &arguments, commit),
     };
     output::set_format(cli.common.output);
 
     if let Err(failure) = service_member::assume_service_user(&cli) {
+        return failure.report(&cli.common);
+    }
+
+    if let Err(failure) = partner_dir::apply(&mut cli) {
         return failure.report(&cli.common);
     }
 

@@ -61,6 +61,11 @@ pub trait Keys {
         Aftermath::default()
     }
 
+    /// Prepares the `identity` key of a partner that has joined, or has replaced a lost key.
+    async fn after_partner_joins(_targets: &Targets, _identity: SecretKey) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Cleans up after `member` has revoked its client's `key`, and returns the steps that remain.
     async fn after_revocation(
         _targets: &Targets,

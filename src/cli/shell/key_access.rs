@@ -72,14 +72,16 @@ pub(crate) fn discovery(
     })
 }
 
-/// Returns the members that the key reaches through `urls`, or `None` if keys are not used there.
+/// Returns the members that the command's key, or else the `chosen` one, reaches through `urls`.
+/// Returns `None` if keys are not used there.
 pub(crate) fn members(
     common: &Common,
     genesis: &Genesis,
     urls: &[String],
+    chosen: Option<&SecretKey>,
 ) -> Result<Option<Vec<Api>>, Failure> {
     // A missing key is an error only if a member asks for one, which any other key can find out.
-    let key = key(common);
+    let key = chosen.cloned().map_or_else(|| key(common), Ok);
     let used = match &key {
         Ok(key) => key.clone(),
         Err(_) => {

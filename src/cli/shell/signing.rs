@@ -10,6 +10,7 @@ use consortium_admin::Cluster;
 use consortium_committee::MemberId;
 use consortium_crypto::SecretKey;
 use consortium_datadir::member_dir;
+use consortium_datadir::partner::PartnerSettings;
 use consortium_engine_client::Keystore;
 
 use crate::shell::failure::{ErrorName, Failure};
@@ -130,7 +131,10 @@ pub fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
     if !member_dir::has_keys(folder) {
         return Ok(Vec::new());
     }
-    let name = member_dir::identify(folder)?.name;
+    let name = match PartnerSettings::load(folder)? {
+        Some(partner) if !member_dir::has_settings(folder) => partner.name,
+        Some(_) | None => member_dir::identify(folder)?.name,
+    };
     Ok(vec![(name, folder.to_owned())])
 }
 

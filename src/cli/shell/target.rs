@@ -88,6 +88,11 @@ impl Targets {
 
     /// Returns the members that the global options select.
     pub fn find(common: &Common) -> Result<Self, Failure> {
+        Self::find_as(common, None)
+    }
+
+    /// Like [`Targets::find`]. If there is a `key`, it authenticates in place of the command's own.
+    pub(crate) fn find_as(common: &Common, key: Option<&SecretKey>) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
         let given = packaged::given_genesis(common)?;
         let connections = Connections::of(common)?;
@@ -104,7 +109,7 @@ impl Targets {
             if connections.may_use_key(&urls)
                 && !urls.iter().all(is_local)
                 && let Some(genesis) = given.clone().or_else(|| local_genesis(dir?))
-                && let Some(apis) = key_access::members(common, &genesis, &urls)?
+                && let Some(apis) = key_access::members(common, &genesis, &urls, key)?
             {
                 let members = apis
                     .into_iter()
@@ -188,7 +193,7 @@ impl Targets {
         if !url.starts_with("https://") {
             return Ok(None);
         }
-        let Some(apis) = key_access::members(common, &genesis, &[url])? else {
+        let Some(apis) = key_access::members(common, &genesis, &[url], None)? else {
             return Ok(None);
         };
 

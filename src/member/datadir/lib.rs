@@ -30,6 +30,7 @@ mod genesis_file;
 pub mod init;
 pub mod keys;
 pub mod member_dir;
+pub mod partner;
 pub mod predecessor_state;
 pub mod shell_quoting;
 pub mod store;

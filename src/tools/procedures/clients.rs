@@ -7,7 +7,7 @@ use consortium_membership::register::Act;
 
 use crate::ledger::{Ledger, RequestError};
 
-/// A voting member that signs changes to its clients.
+/// A member or a partner that signs changes to its clients.
 pub struct Member {
     /// The member's name on the ledger.
     pub name: String,
@@ -19,7 +19,7 @@ pub struct Member {
 /// The reason why a client's name was not changed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    #[error("only a voting member can manage clients, and the signer is not one")]
+    #[error("only the identity key of a member or a partner can manage clients")]
     NotAMember,
     /// `name` has the form `MEMBER/CLIENT`.
     #[error("{name}: the ledger refused the change with code {code}")]

@@ -26,6 +26,7 @@
 //! | Subject | Procedures |
 //! |---|---|
 //! | Members | [`join`], [`rejoin`], [`identity`], [`takeover`] |
+//! | Companies without a member | [`partners`] |
 //! | Clients | [`replace`] |
 //! | The whole ledger | [`upgrade`], [`restore`] |
 //!
@@ -47,6 +48,7 @@ pub mod identity;
 pub mod join;
 pub mod ledger;
 pub mod members;
+pub mod partners;
 pub mod pending;
 pub mod procedure;
 pub mod rejoin;

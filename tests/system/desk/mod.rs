@@ -10,6 +10,7 @@ mod computed;
 mod events;
 mod mail;
 mod once;
+mod partners;
 mod programs;
 mod records;
 mod restart;

@@ -58,8 +58,13 @@ impl World {
     }
 
     pub(super) fn scratch_pad() -> Self {
+        Self::of("alice,bob")
+    }
+
+    /// Starts the members with these `names`, which are separated by commas.
+    pub(super) fn of(names: &str) -> Self {
         let place = Place::new();
-        let dev = Dev::start(&place, &["--names", "alice,bob"]);
+        let dev = Dev::start(&place, &["--names", names]);
         Self { place, dev }
     }
 
@@ -83,6 +88,8 @@ impl World {
     }
 
     pub(super) fn command(&self, company: &str, line: &str) -> std::process::Command {
+        let partner = format!("{company}/partner");
+        let is_partner = self.place.path(&partner).exists();
         let mut command = self.place.program(&Vec::from_iter(line.split(' ')));
         command
             .env(
@@ -90,7 +97,10 @@ impl World {
                 self.place.path(&format!("{company}/home")),
             )
             .env("CONSORTIUM_DESK_DIR", format!("{company}/desk"))
-            .env("CONSORTIUM_DIR", "ledger");
+            .env(
+                "CONSORTIUM_DIR",
+                if is_partner { &partner } else { "ledger" },
+            );
         command
     }
 

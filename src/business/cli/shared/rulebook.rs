@@ -49,7 +49,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
         parts.push("No change to any space. Only the text would be recorded.".to_owned());
     }
 
-    let consent = consent_in_words(&plan.consent, plan.voter_count);
+    let consent = consent_in_words(&plan.consent, &plan.voters);
     parts.push(terminal::line(&consent));
     parts.join("\n\n")
 }

@@ -49,6 +49,8 @@ pub(crate) enum Symptom {
     /// A space has changed without a rulebook, a key outside the rulebook has got a value, or an
     /// unsafe rulebook was proposed.
     Bypassed,
+    /// Another company has acted for a partner, or a suspended partner has written.
+    PartnerOverruled,
     /// A copy never gets a value that a direct read has.
     CopyLacks,
     /// A copy keeps something that a direct read does not have.
@@ -96,6 +98,7 @@ impl Symptom {
             | Self::FixedFieldChanged
             | Self::EmptyClosing
             | Self::StrangerWrote => "model",
+            Self::PartnerOverruled => "partners",
             Self::Bypassed => "rulebook",
             Self::CopyLacks | Self::CopyDiffers => "copies",
             Self::ExecutedTwice

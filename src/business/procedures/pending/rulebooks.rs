@@ -26,10 +26,13 @@ pub(super) async fn pending(
 
 async fn items(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<Item>, Error> {
     let records = Records::open(ledger).await?;
+    let voters = records.voters();
     let mut items = Vec::new();
 
     for proposed in records.proposals().await? {
-        let waiting_for = awaited(members, |member| proposed.waits_for(member));
+        let waiting_for = awaited(members, |name| {
+            proposed.waits_for(name, voters.contains(name))
+        });
         if waiting_for.is_empty() {
             continue;
         }
@@ -66,10 +69,10 @@ async fn items(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<Item>, Er
 
 impl Proposed {
     /// Returns whether `member` has not answered, although its approval is missing or would count.
-    fn waits_for(&self, member: &str) -> bool {
+    fn waits_for(&self, member: &str, has_vote: bool) -> bool {
         let has_answered = self.approved.contains(member) || self.rejected.contains(member);
         let is_bound =
             self.missing.members.contains(member) || self.open.consent.affected.contains(member);
-        !self.is_outdated && !has_answered && (is_bound || self.missing.others > 0)
+        !self.is_outdated && !has_answered && (is_bound || has_vote && self.missing.others > 0)
     }
 }

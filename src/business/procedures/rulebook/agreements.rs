@@ -79,7 +79,7 @@ pub(super) async fn misfits(
 impl<'a> Trials<'a> {
     async fn try_all(&mut self, section: &mut Section) -> Result<(), Untried> {
         let scan = &self.records.scan;
-        for member in self.records.voters() {
+        for member in self.records.companies() {
             let mut next = scan.first(crate::agreements::query(member)).await?;
             while let Some(page) = next {
                 for agreement in &page.answer.agreements {

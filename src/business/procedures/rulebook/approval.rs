@@ -188,7 +188,7 @@ impl<'a> Approval<'a> {
 }
 
 impl Records<'_> {
-    /// Returns the name of the voting member whose identity key this is.
+    /// Returns the name of the company whose identity key this is.
     pub fn member_of(&self, identity: &SecretKey) -> Result<String, Error> {
         let entry = self.names.entry_of(&identity.public());
         let entry = entry.filter(|entry| entry.client.is_none());

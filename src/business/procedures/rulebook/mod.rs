@@ -8,6 +8,7 @@
 
 mod agreements;
 mod approval;
+mod companies;
 mod derived;
 mod documents;
 mod edition;

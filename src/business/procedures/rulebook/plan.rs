@@ -15,8 +15,8 @@ use super::edition;
 use super::sentences::{self, Section, Sentence, Topic, list, shown};
 use super::state::{Adopted, Proposed, Records, Standing, basis_of};
 use super::{
-    Error, agreements, declared_at, derived, documents, labels, private_fields, protections,
-    recount,
+    Error, agreements, companies, declared_at, derived, documents, labels, private_fields,
+    protections, recount,
 };
 use crate::{frozen, upgrade};
 
@@ -42,7 +42,7 @@ pub struct Plan {
     /// their documents.
     pub transitions: Vec<SpaceTransition>,
     pub consent: RulebookConsent,
-    pub voter_count: usize,
+    pub voters: BTreeSet<String>,
     /// The changes in words. A space that stays as it is has no section.
     pub sections: Vec<Section>,
     /// The names of the spaces with changed rules that only readers check.
@@ -154,6 +154,7 @@ impl Plan {
         sections.push(protections::section(&declarations, in_effect.as_ref()));
         sections.push(derived::time_zone(&book, previous.as_ref()));
         sections.push(derived::without_pins(text, rules));
+        sections.push(companies::section(records, &book, previous.as_ref()));
         sections.push(labels::section(&book, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
 
@@ -161,7 +162,8 @@ impl Plan {
         let bound = replaces.as_ref().map(|old| old.parties.bound.clone());
         let bound = bound.unwrap_or_default();
         let proposer = proposer.unwrap_or_default();
-        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters);
+        let is_company = |name: &str| records.is_company(name);
+        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters, &is_company);
         consent.needs_vote |= is_new_edition;
         let mut proposal = RulebookProposal::new(basis, text.to_owned(), declared);
         let has_new_declarations = in_effect.as_ref() != Some(&declarations);
@@ -170,7 +172,7 @@ impl Plan {
         Ok(Self {
             proposal,
             consent,
-            voter_count: voters.len(),
+            voters: voters.into_iter().map(str::to_owned).collect(),
             book,
             replaces,
             transitions,
@@ -304,10 +306,10 @@ async fn obstacles(
     // The ledger would accept such a reader, and whoever joined under its name could then read.
     let fixed_readers = groups.iter().flat_map(|group| &group.companies);
     added.extend(fixed_readers.map(String::as_str));
-    let strangers = &added - &records.voters();
+    let strangers = &added - &records.companies();
     if !strangers.is_empty() {
         let names = list(&strangers, "or");
-        reasons.push(format!("No voting member of the ledger is called {names}."));
+        reasons.push(format!("No company of the ledger is called {names}."));
     }
 
     if let Some(other) = &standing.overlapping {
@@ -404,9 +406,9 @@ fn occupied(owner: &Who, entry: &Entry) -> String {
 fn possible_vote(records: &Records<'_>, transition: &SpaceTransition) -> Option<Sentence> {
     let current = transition.current.as_ref()?;
     let if_used = SpaceTransition::new(transition.declared.clone(), Some(current.clone()));
-    let voters = records.voters();
+    let is_company = |name: &str| records.is_company(name);
 
-    let is_decisive = if_used.needs_vote(&voters) && !transition.needs_vote(&voters);
+    let is_decisive = if_used.needs_vote(&is_company) && !transition.needs_vote(&is_company);
     let may_have_expired = transition.is_unused && current.settings.keep != Keep::default();
     let text =
         "It has no records. If it has had some that expired, this change also needs a ballot.";

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use consortium_records::{
     Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
 };
-use consortium_rulebook::{Field, Kind, Rulebook, Space, has_kind};
+use consortium_rulebook::{Companies, Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Rule, RuleSet};
 use serde::Serialize;
 
@@ -567,7 +567,8 @@ pub(super) fn of_member_fields(
             .any(|field| has_kind(field, &|kind| *kind == Kind::Member))
     }
 
-    if book.members() == previous.members() || !has_member(&space.fields) {
+    let is_same = book.members() == previous.members() && !previous.has_partners();
+    if is_same || book.has_partners() || !has_member(&space.fields) {
         return None;
     }
     let members = list(book.members(), "or");
@@ -594,10 +595,12 @@ pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) ->
     sections
 }
 
-/// Says whose approvals a plan needs on a ledger with `voter_count` voting members.
-pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String {
+/// Says whose approvals a plan needs on a ledger with these `voters`.
+pub fn consent_in_words(consent: &RulebookConsent, voters: &BTreeSet<String>) -> String {
+    let voters = BTreeSet::from_iter(voters.iter().map(String::as_str));
+    let voter_count = voters.len();
     let nobody = BTreeSet::new();
-    let missing = consent.missing(&nobody, voter_count);
+    let missing = consent.missing(&nobody, &voters);
     let text = format!("It needs the approval of {}.", missing_in_words(&missing));
     if consent.needs_vote {
         return text
@@ -607,17 +610,19 @@ pub fn consent_in_words(consent: &RulebookConsent, voter_count: usize) -> String
 
     let mut with_vote = consent.clone();
     with_vote.needs_vote = true;
-    let by_vote = with_vote.missing(&nobody, voter_count);
+    let by_vote = with_vote.missing(&nobody, &voters);
 
     // A member must not take itself for one that has a veto.
     let dispensable = &missing.members - &consent.required;
-    if dispensable.is_empty() || by_vote.count() == voter_count {
+    let named = by_vote.members.iter();
+    let votes = by_vote.others + named.filter(|name| voters.contains(name.as_str())).count();
+    if dispensable.is_empty() || votes == voter_count {
         return text;
     }
     format!(
-        "{text} It can also take effect without {}, if {} of the {voter_count} members approve.",
-        list(&dispensable, "or"),
-        by_vote.count()
+        "{text} It can also take effect without {}, if {votes} of the {voter_count} members \
+         approve.",
+        list(&dispensable, "or")
     )
 }
 
@@ -649,6 +654,9 @@ fn own_rules(space: &Space) -> Vec<Rule> {
 
 fn field_in_words(field: &Field) -> String {
     let mut words = field.kind.to_string();
+    if let Companies::Group(companies) = &field.companies {
+        words = list(companies, "or");
+    }
     if let Kind::Lines(fields) = &field.kind {
         let each = |field: &Field| format!("{} ({})", field.name, field_in_words(field));
         words = format!(

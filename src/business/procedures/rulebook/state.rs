@@ -89,6 +89,12 @@ impl<'a> Records<'a> {
 
     /// Returns the names of the voting members.
     pub fn voters(&self) -> BTreeSet<&str> {
+        let voters = self.names.signers.iter().filter(|signer| signer.has_vote());
+        voters.map(|signer| signer.member.as_str()).collect()
+    }
+
+    /// Returns the names of all companies, including those without a vote.
+    pub(super) fn companies(&self) -> BTreeSet<&str> {
         let signers = self.names.signers.iter();
         signers.map(|signer| signer.member.as_str()).collect()
     }
@@ -107,6 +113,10 @@ impl<'a> Records<'a> {
             added.or(Err(Error::Unreadable))?;
         }
         Ok(admission.in_effect().cloned())
+    }
+
+    pub(super) fn is_company(&self, name: &str) -> bool {
+        self.names.key_of(name).is_some()
     }
 
     /// Returns the version that is in effect.
@@ -224,16 +234,15 @@ impl<'a> Records<'a> {
             }
         }
 
-        let voters = self.voters();
         let mut named = open.consent.required.iter().chain(&open.consent.affected);
-        let has_one_left = named.any(|member| !voters.contains(member.as_str()));
+        let has_one_left = named.any(|company| !self.is_company(company));
         let is_outdated = open.replaces != number || has_one_left || {
             let standings = self.standings(&open.proposal.spaces).await?;
             basis_of(number, &standings) != open.proposal.basis
         };
 
         Ok(Proposed {
-            missing: open.consent.missing(&approved, voters.len()),
+            missing: open.consent.missing(&approved, &self.voters()),
             open,
             proposed_us,
             approved,

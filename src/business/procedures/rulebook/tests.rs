@@ -303,18 +303,20 @@ fn a_plan_states_a_new_order_of_fields() {
 fn a_plan_says_whose_approval_a_quorum_can_replace() {
     let names = |all: &str| all.split_whitespace().map(str::to_owned).collect();
     let bypass = " It can also take effect without d, if 3 of the 4 members approve.";
-    for (required, affected, voter_count, needed, remark) in [
-        ("a b", "", 4, "a and b", ""),
-        ("a b", "d", 4, "a, b and d", bypass),
-        ("a b", "c d", 4, "a, b and 1 other member", ""),
-        ("a b c", "d", 4, "a, b and c", ""),
-        ("a b", "d", 3, "a, b and d", ""),
+    for (required, affected, voters, needed, remark) in [
+        ("a b", "", "a b c d", "a and b", ""),
+        ("a b", "d", "a b c d", "a, b and d", bypass),
+        ("a b", "c d", "a b c d", "a, b and 1 other member", ""),
+        ("a b c", "d", "a b c d", "a, b and c", ""),
+        ("a b", "d", "a b d", "a, b and d", ""),
+        ("a p", "", "a b c d", "a, p and 1 other member", ""),
+        ("a b p", "d", "a b c d", "a, b, d and p", bypass),
     ] {
         let mut consent = RulebookConsent::default();
         consent.required = names(required);
         consent.affected = names(affected);
         let expected = format!("It needs the approval of {needed}.{remark}");
-        assert_eq!(consent_in_words(&consent, voter_count), expected);
+        assert_eq!(consent_in_words(&consent, &names(voters)), expected);
     }
 }
 

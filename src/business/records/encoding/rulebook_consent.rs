@@ -7,6 +7,8 @@
 //!   spaces that it declares. Tested by `one_member_of_four_cannot_put_a_rulebook_into_effect`.
 //! - n − f members can always replace a rulebook, by leaving the others out of the spaces that
 //!   change. Tested by `a_quorum_replaces_a_rulebook_without_a_member_that_it_leaves_out`.
+//! - A company without a vote is asked only about a change of a space that names it, and its
+//!   approval counts towards no quorum. Tested by `a_partner_is_asked_only_about_its_own_spaces`.
 
 use std::collections::BTreeSet;
 
@@ -33,9 +35,9 @@ pub struct SpaceTransition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RulebookConsent {
-    /// The members that must approve in any case.
+    /// The companies that must approve in any case.
     pub required: BTreeSet<String>,
-    /// The further members that must approve, unless n − f members do.
+    /// The further companies that must approve, unless n − f members do.
     pub affected: BTreeSet<String>,
     /// Whether n − f members must approve in any case.
     pub needs_vote: bool,
@@ -45,7 +47,7 @@ pub struct RulebookConsent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MissingApprovals {
-    /// The members that are named.
+    /// The companies that are named.
     pub members: BTreeSet<String>,
     /// How many of the other voting members must approve as well.
     pub others: usize,
@@ -68,8 +70,9 @@ impl SpaceTransition {
         self.current.as_ref() != Some(&self.declared)
     }
 
-    /// Returns whether only a vote of the `voters` can make this change.
-    pub fn needs_vote(&self, voters: &BTreeSet<&str>) -> bool {
+    /// Returns whether only a vote can make this change. `is_company` tells which names the ledger
+    /// has.
+    pub fn needs_vote(&self, is_company: &dyn Fn(&str) -> bool) -> bool {
         let Some(current) = &self.current else {
             return false;
         };
@@ -78,8 +81,7 @@ impl SpaceTransition {
         }
 
         // An owner that is a bare key, or that has left, cannot approve.
-        let is_voter = |member| voters.contains(member);
-        if current.owner.member().is_none() || !current.owning_members().all(is_voter) {
+        if current.owner.member().is_none() || !current.owning_members().all(is_company) {
             return true;
         }
         if self.is_unused {
@@ -92,15 +94,17 @@ impl SpaceTransition {
 
 impl RulebookConsent {
     /// Works out whose approvals a proposal needs. `bound` has the members that the rulebook in
-    /// effect names.
+    /// effect names. `is_company` holds for the `voters`, and for the companies without a vote.
     pub fn of(
         proposer: &str,
         transitions: &[SpaceTransition],
         bound: &BTreeSet<String>,
         voters: &BTreeSet<&str>,
+        is_company: &dyn Fn(&str) -> bool,
     ) -> Self {
         let mut required = BTreeSet::from([proposer]);
         let mut affected = BTreeSet::from_iter(bound.iter().map(String::as_str));
+        let mut in_changed_spaces = BTreeSet::new();
         let mut needs_vote = false;
 
         for transition in transitions {
@@ -111,11 +115,13 @@ impl RulebookConsent {
             }
 
             required.extend(declared.named_members());
-            needs_vote |= transition.needs_vote(voters);
+            needs_vote |= transition.needs_vote(is_company);
 
             let Some(current) = &transition.current else {
                 continue;
             };
+            in_changed_spaces.extend(current.named_members());
+
             // A vote can overrule an owner, but it cannot change the readers.
             if declared.needs_secrets(Some(current)) {
                 required.extend(current.owning_members());
@@ -124,24 +130,39 @@ impl RulebookConsent {
             }
         }
 
-        let voting = |members: BTreeSet<&str>| {
-            let voting = members.intersection(voters);
-            voting.map(|member| (*member).to_owned()).collect()
+        affected.retain(|name| voters.contains(name));
+        affected.extend(&in_changed_spaces - voters);
+
+        let existing = |names: BTreeSet<&str>| {
+            let companies = names.into_iter().filter(|name| is_company(name));
+            companies.map(str::to_owned).collect()
         };
         Self {
-            affected: voting(&affected - &required),
-            required: voting(required),
+            affected: existing(&affected - &required),
+            required: existing(required),
             needs_vote,
         }
     }
 
-    /// Returns the approvals that are missing on a ledger with `voter_count` voting members, of
-    /// which those in `approved` have approved.
-    pub fn missing(&self, approved: &BTreeSet<String>, voter_count: usize) -> MissingApprovals {
+    /// Returns whether the proposal asks for the approval of `company` by its name.
+    pub fn names(&self, company: &str) -> bool {
+        self.required.contains(company) || self.affected.contains(company)
+    }
+
+    /// Returns the approvals that are missing on a ledger with these `voters`, after the companies
+    /// in `approved` have approved.
+    pub fn missing(
+        &self,
+        approved: &BTreeSet<String>,
+        voters: &BTreeSet<&str>,
+    ) -> MissingApprovals {
+        let voter_count = voters.len();
         let faulty = voter_count.saturating_sub(1) / 3;
-        let to_reach = |count: usize, members: BTreeSet<String>| MissingApprovals {
-            others: count.saturating_sub(approved.len() + members.len()),
-            members,
+        let to_reach = |count: usize, members: BTreeSet<String>| {
+            let all = approved.iter().chain(&members);
+            let votes = all.filter(|name| voters.contains(name.as_str())).count();
+            let others = count.saturating_sub(votes);
+            MissingApprovals { members, others }
         };
 
         let by_vote = to_reach(voter_count - faulty, &self.required - approved);

@@ -329,7 +329,7 @@ impl Step<'_, '_> {
         let is_possible = !matches!(who, Who::Client(_, name) if !is_signer_name(name));
         let is_of_member = who
             .member()
-            .is_some_and(|member| self.signers.is_member(member));
+            .is_some_and(|member| self.signers.is_company(member));
         if !is_possible || !is_of_member {
             return Err(rejection(format!(
                 "{who} is neither a member nor a member's client"

@@ -179,6 +179,10 @@ impl Step<'_, '_> {
         let Some(fields) = self.field_space_at(&space.prefix) else {
             return false;
         };
+        // A member could otherwise multiply its free spaces by admitting partners.
+        if self.signers.is_partner(&fields.writer) {
+            return false;
+        }
 
         let of_company = fields_prefix(&fields.writer);
         let existing = self.spaces.confidential.under(&of_company);

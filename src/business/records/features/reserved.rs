@@ -40,8 +40,10 @@ pub(crate) fn check_member_key(
     signer: &Signer,
     signers: &Signers,
 ) -> Result<(), Outcome> {
+    // One member chooses a partner's name, so that name must not take a prefix from the others.
     if let Some(member) = first_segment(key)
-        && signers.is_member(member)
+        && signers.is_company(member)
+        && !signers.is_partner(member)
         && signer.member() != Some(member)
         && *signer != Signer::Vote
     {

@@ -156,7 +156,7 @@ fn invalid_reason<'a>(
         }
 
         if let Some(name) = who.member()
-            && !signers.is_member(name)
+            && !signers.is_company(name)
         {
             return Some(format!("no member is called {name}"));
         }
@@ -172,7 +172,7 @@ fn invalid_reason<'a>(
     }
 
     let rules = &space.rules;
-    let exists = |who: &Who| who.member().is_none_or(|name| signers.is_member(name));
+    let exists = |who: &Who| who.member().is_none_or(|name| signers.is_company(name));
     let flaws = [
         (!rules.writers.iter().any(exists), "nobody could write"),
         (rules.writers.len() > WRITERS_MAX, "more than 32 writers"),

@@ -291,6 +291,10 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
         })
     }
 
+    fn is_company(&self, name: &str) -> bool {
+        self.step.signers.is_company(name)
+    }
+
     fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
         self.other = self.read(key)?.and_then(|version| version.value);
         Ok(self.step.visible(key, self.other.as_deref()))

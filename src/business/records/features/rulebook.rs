@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::map::VALUE_BYTES_MAX;
-use consortium_application::{Outcome, Signer};
+use consortium_application::{Outcome, Signer, Signers};
 use consortium_blocks::Feature;
 use consortium_crypto::Digest;
 
@@ -51,7 +51,11 @@ impl Step<'_, '_> {
         &mut self,
         proposal: RulebookProposal,
     ) -> Result<Bytes, Outcome> {
-        let member = self.answering_member()?;
+        let member = self.answering_company()?;
+        if !self.signers.is_member(&member) {
+            return Err(not_a_voter());
+        }
+
         let plan = self.plan(&member, &proposal)?;
         if plan.basis != proposal.basis {
             return Err(outdated());
@@ -81,8 +85,12 @@ impl Step<'_, '_> {
 
     /// Records a member's answer, and puts the rulebook into effect if no approval is missing.
     pub(crate) fn answer_rulebook(&mut self, answer: &RulebookAnswer) -> Result<Bytes, Outcome> {
-        let member = self.answering_member()?;
+        let member = self.answering_company()?;
         let open = self.open_rulebook(answer)?;
+        if !self.signers.is_member(&member) && !open.consent.names(&member) {
+            let why = "this rulebook changes no space that names the signer, which has no vote";
+            return Err(refused(Code::Denied, why));
+        }
 
         if !answer.is_approval {
             if member == open.proposer {
@@ -104,9 +112,7 @@ impl Step<'_, '_> {
         approvals.insert(member.clone(), (self.signer.clone(), answer.clone()));
         let approved = BTreeSet::from_iter(approvals.keys().cloned());
 
-        let missing = open
-            .consent
-            .missing(&approved, self.signers.members().len());
+        let missing = open.consent.missing(&approved, &voters(self.signers));
         if missing.count() > 0 {
             let mut assumed = Approvals::assumed(self.signer, &open.proposer);
             assumed.secrets.clone_from(&answer.secrets);
@@ -229,18 +235,16 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    /// Returns the signer's name, if it is a voting member's identity key.
-    fn answering_member(&self) -> Result<String, Outcome> {
+    /// Returns the signer's name, if it is a company's identity key.
+    fn answering_company(&self) -> Result<String, Outcome> {
         self.check_not_removed(None)?;
 
         if let Signer::Member { member, .. } = self.signer
-            && self.signers.is_member(member)
+            && self.signers.is_company(member)
         {
             return Ok(member.to_string());
         }
-
-        let why = "only the identity key of a voting member can propose or answer a rulebook";
-        Err(refused(Code::Denied, why))
+        Err(not_a_voter())
     }
 
     fn open_rulebook(&mut self, answer: &RulebookAnswer) -> Result<OpenRulebook, Outcome> {
@@ -291,10 +295,11 @@ impl Step<'_, '_> {
 
         let existing = transitions.iter();
         let existing = existing.filter_map(|transition| transition.current.as_ref());
-        let voters = self.signers.members().iter().map(|name| &**name).collect();
+        let voters = voters(self.signers);
+        let is_company = |name: &str| self.signers.is_company(name);
 
         // Edition 2 also stops the writes of members that the rulebook does not name.
-        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters);
+        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters, &is_company);
         consent.needs_vote |= self.check_edition(proposal)?;
         Ok(Plan {
             number,
@@ -330,8 +335,12 @@ impl Step<'_, '_> {
         own_name: &str,
     ) -> Result<BTreeMap<String, (Signer, RulebookAnswer)>, Outcome> {
         let mut approvals = BTreeMap::new();
-        for member in self.signers.members() {
-            if **member == *own_name {
+        let mut companies = voters(self.signers);
+        let named = open.consent.required.iter().chain(&open.consent.affected);
+        companies.extend(named.map(String::as_str));
+
+        for member in companies {
+            if member == own_name {
                 continue;
             }
             let Some(version) = self.entry(&answer_key(&open.proposer, member))? else {
@@ -345,7 +354,7 @@ impl Step<'_, '_> {
             let signer = self.signers.name_of(&version.client);
             let is_named = signer.name().as_deref() == Some(member);
             if answer.id == open.id && answer.is_approval && is_named {
-                approvals.insert(member.to_string(), (signer, answer));
+                approvals.insert(member.to_owned(), (signer, answer));
             }
         }
         Ok(approvals)
@@ -456,6 +465,15 @@ fn reservation_key(proposer: &str) -> String {
 
 fn answer_key(proposer: &str, member: &str) -> String {
     RulebookAnswer::prefix_for(proposer) + member
+}
+
+fn voters(signers: &Signers) -> BTreeSet<&str> {
+    signers.members().iter().map(|name| &**name).collect()
+}
+
+fn not_a_voter() -> Outcome {
+    let why = "only the identity key of a voting member can propose or answer a rulebook";
+    refused(Code::Denied, why)
 }
 
 fn outdated() -> Outcome {

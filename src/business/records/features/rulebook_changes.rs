@@ -195,7 +195,7 @@ impl Step<'_, '_> {
         transitions: &'a [SpaceTransition],
         approvals: &Approvals,
     ) -> Result<Vec<SignedAction<'a>>, Outcome> {
-        let voters = self.signers.members().iter().map(|name| &**name).collect();
+        let is_company = |name: &str| self.signers.is_company(name);
         let mut actions = Vec::new();
 
         for transition in transitions.iter().filter(|each| each.is_change()) {
@@ -205,7 +205,7 @@ impl Step<'_, '_> {
                 approvals,
                 actions: &mut actions,
             };
-            let needs_vote = transition.needs_vote(&voters);
+            let needs_vote = transition.needs_vote(&is_company);
             translation
                 .add_all(transition, needs_vote)
                 .map_err(|why| in_space(declared, refused(Code::BadRules, why)))?;

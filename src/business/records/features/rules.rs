@@ -189,7 +189,9 @@ impl Step<'_, '_> {
         self.meter.steps(steps)?;
 
         let invalid = || refused(Code::BadRules, "the rules do not compile");
-        let revision = if self.has(Feature::Editions) {
+        let revision = if self.has(Feature::Partners) {
+            Revision::Fourth
+        } else if self.has(Feature::Editions) {
             Revision::Third
         } else if self.has(Feature::ExtendedRules) {
             Revision::Second

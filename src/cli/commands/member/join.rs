@@ -7,6 +7,7 @@ use consortium_api::Membership;
 use consortium_blocks::Clients;
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
+use consortium_datadir::partner::PartnerSettings;
 use consortium_datadir::shell_quoting::word;
 use consortium_datadir::{Config, member_dir};
 use consortium_procedures::address::{reachable_from, reachable_in};
@@ -15,6 +16,8 @@ use consortium_procedures::join::{
 };
 use consortium_procedures::setup::install_genesis;
 
+use crate::commands::member::partners;
+use crate::shared::keys::Keys;
 use crate::shared::membership::submit_operation::OperationResult;
 use crate::shared::membership::{PinOption, folders, note_listener, own_folder, start_step};
 use crate::shared::{formats, founders};
@@ -36,18 +39,33 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     tags: Vec<String>,
+    /// Join as a partner, which runs no member and has no vote.
+    #[arg(long, conflicts_with_all = ["address", "tags", "pin"])]
+    partner: bool,
     #[command(flatten)]
     root: PinOption,
 }
 
-pub(crate) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure> {
+pub(crate) async fn run<K: Keys>(common: &Common, args: &JoinArgs) -> Result<(), Failure> {
     let dir = &own_folder(common)?;
-    let name = match &args.name {
-        Some(name) => name.clone(),
-        None => member_dir::member_name(dir)?,
+    let partner = PartnerSettings::load(dir)?;
+    let name = match (&args.name, &partner) {
+        (Some(name), _) => name.clone(),
+        (None, Some(partner)) => partner.name.clone(),
+        (None, None) => member_dir::member_name(dir)?,
     };
+    if args.partner {
+        return partners::join::<K>(common, name).await;
+    }
 
-    if !member_dir::has_keys(dir) {
+    // A partner that starts a member keeps its identity key, and lacks everything else.
+    let is_partner = partner.is_some() && !member_dir::has_settings(dir);
+    if is_partner && args.address.is_none() {
+        let what = "a partner that starts a member needs an address";
+        let next = "add --address HOST:PORT, or --partner to remain a partner";
+        return Err(Failure::usage(ErrorName::MissingArgument, what, next));
+    }
+    if is_partner || !member_dir::has_keys(dir) {
         check_before_creating(common, args)?;
         let address = args.address.as_deref().unwrap_or_default();
         let api_port = common

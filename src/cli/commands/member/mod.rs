@@ -13,6 +13,7 @@ pub mod governance;
 mod identity;
 mod join;
 mod liveness;
+mod partners;
 pub mod pending;
 mod relocation;
 mod show;
@@ -26,6 +27,8 @@ use clap::{Args, Subcommand};
 use consortium_api::{AuditEntry, Ballots, Membership};
 use consortium_blocks::{Clients, ViewRules};
 use consortium_crypto::PublicKey;
+use consortium_datadir::member_dir::has_settings;
+use consortium_datadir::partner::PartnerSettings;
 use consortium_membership::register::{Marks, Motion, Operation};
 use consortium_procedures::address::reachable;
 use consortium_procedures::upgrade::require_format;
@@ -44,7 +47,7 @@ use crate::shell::target::Targets;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// List the members and the open ballots.
+    /// List the members, the partners and the open ballots.
     #[command(after_help = "Example:  consortium member list -o json")]
     List {
         /// Also print the audit trail.
@@ -66,6 +69,9 @@ pub(crate) enum MemberCommand {
         identity: String,
         #[command(flatten)]
         invited: InvitedName,
+        /// Admit it at once as a partner without a vote, whose quota this member bears.
+        #[arg(long, requires = "name")]
+        partner: bool,
     },
     /// Ask to become a member, creating keys and settings in --dir if needed.
     #[command(
@@ -73,10 +79,24 @@ pub(crate) enum MemberCommand {
                       http://host:7200"
     )]
     Join(join::JoinArgs),
+    /// Change a partner's sponsor. The partner runs this first, and then the new sponsor.
+    #[command(after_help = "Example:  consortium member sponsor haulier bob --dir haulier")]
+    Sponsor {
+        /// The partner's name.
+        partner: String,
+        /// The name of the member that will bear its quota.
+        sponsor: String,
+    },
+    /// Stop the writes of a partner that this member sponsors, or withdraw its invitation.
+    #[command(after_help = "Example:  consortium member suspend haulier --dir alpha")]
+    Suspend {
+        /// The partner's name.
+        partner: String,
+    },
     /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
     CaughtUp,
-    /// Propose to remove a member.
+    /// Propose to remove a member or a partner.
     #[command(after_help = "Example:  consortium member remove bob --dir ledger")]
     Remove {
         /// The member's name, or its id or the first digits of it.
@@ -86,13 +106,13 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         gone: bool,
     },
-    /// Propose to replace a member with a new one, once the new one has caught up.
+    /// Propose to replace a member with a new one, or the lost key of a partner.
     #[command(after_help = "Example:  consortium member replace bob KEY --dir ledger")]
     Replace {
         /// The member to replace, by name, or by its id or the first digits of it.
         #[arg(value_name = "NAME|ID")]
         old: String,
-        /// The identity key or the public file of the new member.
+        /// The identity key or the public file of the new member, or the consent of a partner's key.
         #[arg(value_name = "KEY|FILE")]
         new: String,
         #[command(flatten)]
@@ -253,7 +273,15 @@ pub(crate) async fn run<E: Governance + Keys>(
 ) -> Result<(), Failure> {
     // A newcomer may need its identity key to connect, so that key is created first.
     if let MemberCommand::Join(args) = command {
-        return join::run(common, args).await;
+        return join::run::<E>(common, args).await;
+    }
+    // Each of a partner's two keys can connect only while it has the name.
+    if let MemberCommand::Identity { heir: None, .. } = command
+        && let Some(dir) = &common.dir
+        && !has_settings(dir)
+        && PartnerSettings::load(dir)?.is_some()
+    {
+        return partners::identity::<E>(common, dir).await;
     }
     if let MemberCommand::ConfirmDate { date_us } = command {
         return confirm_date::run(common, *date_us);
@@ -283,13 +311,32 @@ pub(crate) async fn run<E: Governance + Keys>(
             return identity::run::<E>(common, targets, address).await;
         }
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
+        MemberCommand::Sponsor { partner, sponsor } => {
+            return partners::sponsor(common, targets, partner, sponsor).await;
+        }
+        MemberCommand::Suspend { partner } => {
+            return partners::suspend(common, targets, partner).await;
+        }
         MemberCommand::Remove { id, gone } => {
+            if partners::without_member(targets, id).await?.is_some() {
+                return partners::remove(common, targets, id).await;
+            }
             return departure::remove::<E>(common, targets, id, *gone).await;
         }
-        MemberCommand::Invite { identity, invited } => {
+        MemberCommand::Invite {
+            identity,
+            invited,
+            partner,
+        } => {
+            if *partner && let Some(name) = &invited.name {
+                return partners::invite(common, targets, identity, name).await;
+            }
             return join::invite(common, targets, identity, invited.name.clone(), None).await;
         }
         MemberCommand::Replace { old, new, invited } => {
+            if let Some(partner) = partners::without_member(targets, old).await? {
+                return partners::replace(common, targets, &partner, new).await;
+            }
             let old = Some(member(old).await?);
             return join::invite(common, targets, new, invited.name.clone(), old).await;
         }
@@ -369,13 +416,15 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), 
 }
 
 async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), Failure> {
-    let (found, described, overlay) = tokio::join!(
+    let (found, names, described, overlay) = tokio::join!(
         targets.membership(false),
+        targets.signers(),
         targets.ballots(history),
         liveness::known(targets)
     );
     let listed = Listed {
         membership: found?,
+        partners: show::partners(names?),
         overlay,
         described: described?,
     };

@@ -1,8 +1,12 @@
 //! Formats the members, the ballots and the audit trail. Ids that other commands take are shown in
 //! full.
 
-use consortium_api::{AuditEntry, Ballots, Membership, NamedMember, OpenBallot, OverlayStatus};
+use consortium_api::{
+    AuditEntry, Ballots, Membership, NamedMember, OpenBallot, OverlayStatus, PartnerEntry,
+    SignerEntry, Signers,
+};
 use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -56,6 +60,9 @@ fn entry_json(entry: &AuditEntry) -> Value {
 pub(super) struct Listed {
     #[serde(flatten)]
     pub(super) membership: Membership,
+    /// The companies that run no member.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) partners: Vec<Partner>,
     /// What one member's gossip layer (overlay) knows about the others. It is `None` if the overlay
     /// only broadcasts.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,6 +70,27 @@ pub(super) struct Listed {
     /// The ballots with names, and the audit trail if it was requested.
     #[serde(skip)]
     pub(super) described: Ballots,
+}
+
+/// A company that runs no member.
+#[derive(Serialize)]
+pub(super) struct Partner {
+    name: String,
+    key: PublicKey,
+    #[serde(flatten)]
+    standing: PartnerEntry,
+}
+
+/// Returns the partners among the signers in `names`.
+pub(super) fn partners(names: Signers) -> Vec<Partner> {
+    let partner = |signer: SignerEntry| {
+        Some(Partner {
+            name: signer.name,
+            key: signer.key,
+            standing: signer.partner?,
+        })
+    };
+    names.signers.into_iter().filter_map(partner).collect()
 }
 
 impl Listed {
@@ -94,11 +122,44 @@ impl Listed {
     }
 
     pub(super) fn table(&self) -> String {
-        let text = shown(&self.membership, &self.described);
+        let mut text = shown(&self.membership, &self.described);
+        let partners = self.partner_rows();
+        if !partners.is_empty() {
+            let heads = ["key", "partner", "sponsor", "status"];
+            text = format!("{text}\n\n{}", table(&heads, &partners));
+        }
+
         match &self.overlay {
             Some(overlay) => format!("{text}\n\n{}", liveness::shown(overlay)),
             None => text,
         }
+    }
+
+    fn partner_rows(&self) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
+        for Partner {
+            name,
+            key,
+            standing,
+        } in &self.partners
+        {
+            let status = match &standing.asked {
+                Some(member) => format!("asks {member}"),
+                None if standing.sponsored => "active".into(),
+                None => "unsponsored".into(),
+            };
+            let sponsor = standing.sponsor.clone();
+            rows.push(vec![key.to_string(), name.clone(), sponsor, status]);
+        }
+        for invited in &self.membership.invited_partners {
+            rows.push(vec![
+                invited.key.to_string(),
+                invited.name.clone(),
+                invited.sponsor.clone(),
+                "invited".into(),
+            ]);
+        }
+        rows
     }
 }
 

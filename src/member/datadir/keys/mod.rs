@@ -143,6 +143,16 @@ pub fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyErr
     Ok(founder(&identity, &consensus, name, address))
 }
 
+/// Generates only an identity key in `dir`, for a company that runs no member.
+///
+/// # Errors
+///
+/// Fails for the same reasons as [`generate`].
+pub fn generate_identity(dir: &Path) -> Result<(), KeyError> {
+    make_private(dir)?;
+    write_identity(dir, &fresh_secret(dir)?)
+}
+
 /// Returns the public information of the member in `dir`.
 ///
 /// # Errors

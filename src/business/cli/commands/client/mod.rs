@@ -31,7 +31,7 @@ use crate::shared::Business;
 use crate::shared::agreements::prospects::withdraw_orphans;
 use crate::shared::confidential::accept::{Request, remains};
 use crate::shared::confidential::blocked::blocked_by;
-use crate::shared::confidential::repair;
+use crate::shared::confidential::{keyring_of, repair};
 use crate::shared::explain::{Explain, Explained};
 
 #[derive(Debug, Subcommand)]
@@ -86,6 +86,13 @@ impl Keys for Business {
             messages: request.messages(),
             fields: Map::from_iter([("accept".to_owned(), json!(request))]),
         }
+    }
+
+    /// Announces its reading key, without which nobody could write a private field for it.
+    async fn after_partner_joins(targets: &Targets, identity: SecretKey) -> Result<(), Failure> {
+        let keyring = keyring_of(targets, identity).await?;
+        keyring.announce().await.explained()?;
+        Ok(())
     }
 
     async fn after_revocation(targets: &Targets, member: &Member, key: &PublicKey) -> Vec<String> {

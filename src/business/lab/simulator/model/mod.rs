@@ -11,6 +11,7 @@ pub(crate) mod bills;
 pub(crate) mod cells;
 pub(crate) mod invoices;
 mod oracles;
+pub(crate) mod partners;
 pub(crate) mod quotes;
 mod rulebook;
 mod validity;
@@ -39,6 +40,7 @@ pub(crate) struct Model {
     pub(crate) records: BTreeMap<String, History>,
     pub(crate) bills: bills::Bills,
     pub(crate) invoices: invoices::Invoices,
+    pub(crate) partners: Vec<partners::Partner>,
     /// The quote that was imported last.
     pub(crate) quote: Option<quotes::Quote>,
     values: Vec<Value>,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{bills, invoices, quotes};
+use super::{bills, invoices, partners, quotes};
 use crate::plan::{Arguments, Company, Edit, Field, Flag, Readers, Space};
 
 const EDITION: &str = "edition = 2\n";
@@ -25,6 +25,7 @@ pub(crate) struct Rulebook {
     has_whole_fees: bool,
     pub(crate) has_quotes: bool,
     pub(crate) has_invoices: bool,
+    pub(crate) has_partners: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
     pub(super) private: BTreeMap<Field, Protection>,
@@ -80,6 +81,7 @@ impl Rulebook {
         self.has_cells |= self.has_totals && arguments.flags.contains(&Flag::Cells);
         self.has_whole_fees |= self.has_totals && arguments.flags.contains(&Flag::WholeFees);
         self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
+        self.has_partners |= arguments.flags.contains(&Flag::Partners);
         self.has_invoices |= arguments.flags.contains(&Flag::Invoices);
     }
 
@@ -233,6 +235,10 @@ impl Rulebook {
 impl fmt::Display for Rulebook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(EDITION)?;
+        if self.has_partners {
+            f.write_str(partners::TOP)?;
+            f.write_str(partners::SPACE)?;
+        }
         for (&space, settings) in &self.spaces {
             writeln!(f, "[spaces.{space}]")?;
             writeln!(f, "owner = 'alice'")?;

@@ -385,6 +385,11 @@ impl Generator {
             | Kind::ForgetInvoice
             | Kind::Remind
             | Kind::CorrectInvoice
+            | Kind::AdmitPartner
+            | Kind::Receipt
+            | Kind::SponsorPartner
+            | Kind::SuspendPartner
+            | Kind::ReplacePartnerKey
             | Kind::Upgrade
             | Kind::ChangeSpace
             | Kind::PutOutside

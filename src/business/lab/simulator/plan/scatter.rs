@@ -18,6 +18,8 @@ const BILL_PERCENT: u32 = 20;
 const QUOTE_PERCENT: u32 = 4;
 /// The probability that the story of a breach begins before a step.
 const BREACH_PERCENT: u32 = 3;
+/// The probability of a step on a partner before each other step.
+const PARTNER_PERCENT: u32 = 10;
 /// The probability of an outage during a write that suits one. Each costs as much as ten writes.
 const OUTAGE_PERCENT: u32 = 4;
 /// The possible numbers of other steps before the sequel of a step.
@@ -56,9 +58,42 @@ impl Plan {
             0 => self.add_bills(&mut dice),
             1 => self.add_quotes(&mut dice),
             2 => self.add_invoices(&mut dice),
+            // The other seeds begin with a format that has no partners.
+            _ if !self.seed.is_multiple_of(3) => self.add_partners(&mut dice),
             _ => {}
         }
         self.add_outages(&mut dice);
+    }
+
+    /// Admits two partners at the start, and scatters their steps among the others.
+    fn add_partners(&mut self, dice: &mut Dice) {
+        self.extend_first_rulebook(Flag::Partners);
+        let kinds = [
+            Kind::Receipt,
+            Kind::Receipt,
+            Kind::Receipt,
+            Kind::SponsorPartner,
+            Kind::SuspendPartner,
+            Kind::ReplacePartnerKey,
+        ];
+        for index in (0..self.steps.len()).rev() {
+            let Some(kind) = dice.maybe(PARTNER_PERCENT, &kinds) else {
+                continue;
+            };
+
+            let mut step = Step::new(dice.pick(Company::ALL), kind);
+            step.arguments.count = dice.maybe(30, &[1]);
+            if kind == Kind::ReplacePartnerKey {
+                step.arguments
+                    .flags
+                    .extend(dice.maybe(50, &[Flag::Everybody]));
+            }
+            self.steps.insert(index, step);
+        }
+
+        for sponsor in [Company::Bob, Company::Alice] {
+            self.steps.insert(0, Step::new(sponsor, Kind::AdmitPartner));
+        }
     }
 
     fn add_outages(&mut self, dice: &mut Dice) {

@@ -196,6 +196,15 @@ words! {
         Remind = "remind",
         /// Replaces the invoice with a small one.
         CorrectInvoice = "correct-invoice",
+        /// Admits the next of two partners, which run no member, and becomes its sponsor.
+        AdmitPartner = "admit-partner",
+        /// Writes a receipt for the partner with the index `count`, which then signs it.
+        Receipt = "receipt",
+        /// Becomes the sponsor of that partner, or resumes its writes.
+        SponsorPartner = "sponsor-partner",
+        SuspendPartner = "suspend-partner",
+        /// Votes to give that partner a new key, which takes effect only with `everybody`.
+        ReplacePartnerKey = "replace-partner-key",
         /// Consents to the newest format. A plan with this step begins with the format before it.
         Upgrade = "upgrade",
         /// Tries to make a `change` to a `space` without a rulebook. With `everybody`, the
@@ -370,6 +379,8 @@ words! {
         WholeFees = "whole-fees",
         /// The rulebook also gets quotes.
         Quotes = "quotes",
+        /// The rulebook is open to partners, and gets their receipts.
+        Partners = "partners",
         /// The rulebook also gets invoices.
         Invoices = "invoices",
         /// A closing puts its books into archives that no member serves.

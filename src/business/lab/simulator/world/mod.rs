@@ -20,6 +20,7 @@ mod life;
 mod limits;
 mod observer;
 mod outages;
+mod partners;
 mod programs;
 mod quotes;
 mod requests;
@@ -272,6 +273,11 @@ impl World {
             | Kind::ForgetInvoice
             | Kind::Remind
             | Kind::CorrectInvoice => self.change_invoices(step).await?,
+            Kind::AdmitPartner => self.admit_partner(step).await?,
+            Kind::Receipt
+            | Kind::SponsorPartner
+            | Kind::SuspendPartner
+            | Kind::ReplacePartnerKey => self.deal_with_partner(step).await?,
             Kind::Upgrade => self.upgrade(step).await?,
             // Before format 7, the members allow both of these.
             Kind::ChangeSpace | Kind::ProposeFieldless if !self.ledger.is_upgraded().await? => {
