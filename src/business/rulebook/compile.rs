@@ -169,7 +169,22 @@ impl Compiler<'_> {
             key.is_some_and(|key| key.parts.len() > 1)
         };
         let free = fields.iter().position(is_compound);
-        let free = free.unwrap_or(fields.len() - 1);
+
+        // A field that never contains its separator leaves that freedom to the one before it.
+        let needs_freedom = |index: &usize| {
+            let separator = template.separator(*index, 0).unwrap_or_default();
+            let kind = &fields[*index].kind;
+            if let Kind::Choice(choices) = kind {
+                return choices.iter().any(|choice| choice.contains(separator));
+            }
+            let is_name = *kind == Kind::Member && separator == '/';
+            !is_name && !matches!(Form::of(kind), Form::Integer | Form::Date)
+        };
+        let mut last = fields.len() - 1;
+        if space.has_text_in_keys {
+            last = (1..fields.len()).rfind(needs_freedom).unwrap_or(0);
+        }
+        let free = free.unwrap_or(last);
 
         let separators = (0..fields.len()).map(|index| template.separator(index, free));
         fields.iter().copied().zip(separators).collect()

@@ -1,9 +1,10 @@
 //! Fixes in a rulebook's text whatever a later release could read differently.
 //!
 //! Members and readers must compute the same from a stored text for as long as it is retained, but
-//! the law of a time zone changes, and formulas once told an absent field from a null one. A
-//! proposal therefore appends the table `pinned` to the file, if either matters to it. A stored
-//! text without that table means what it has always meant.
+//! the law of a time zone changes, formulas once told an absent field from a null one, and a text
+//! before the number of a key once could not contain a slash. A proposal therefore appends the
+//! table `pinned` to the file, if any of that matters to it. A stored text without that table means
+//! what it has always meant.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use crate::zones::present_rule;
 
 const HEADING: &str = "\n[pinned] # Added by `rulebook propose`, which replaces it.\n";
 const ZONE_LINE_START: &str = "time_zone = \"";
+const KEYS_LINE: &str = "text_in_keys = true\n";
 const ABSENCE_LINE: &str = "absent_is_null = true\n";
 
 /// The settings of a space or a field that contain formulas.
@@ -43,6 +45,9 @@ fn pins_for(file: &str) -> String {
         }
         words.add(key.get_ref(), value.get_ref(), false);
     }
+    if words.has_text_before_number {
+        pins += KEYS_LINE;
+    }
     if !words.optional_fields.is_disjoint(&words.in_formulas) {
         pins += ABSENCE_LINE;
     }
@@ -59,6 +64,7 @@ pub fn unpinned(text: &str) -> String {
     if after.starts_with(ZONE_LINE_START) {
         after = after.split_once('\n').map_or("", |(_, rest)| rest);
     }
+    after = after.strip_prefix(KEYS_LINE).unwrap_or(after);
     [before, after.strip_prefix(ABSENCE_LINE).unwrap_or(after)].concat()
 }
 
@@ -68,6 +74,7 @@ pub fn unpinned(text: &str) -> String {
 struct Words {
     optional_fields: BTreeSet<String>,
     in_formulas: BTreeSet<String>,
+    has_text_before_number: bool,
 }
 
 impl Words {
@@ -78,6 +85,7 @@ impl Words {
             self.in_formulas.extend(words.map(str::to_owned));
         }
 
+        self.has_text_before_number |= ends_key_without_text(value) == Some(true);
         for (setting, inner) in value.as_table().into_iter().flatten() {
             if setting.get_ref() == "optional" && inner.get_ref().as_bool() == Some(true) {
                 self.optional_fields.insert(key.to_owned());
@@ -85,4 +93,15 @@ impl Words {
             self.add(setting.get_ref(), inner.get_ref(), is_in_formula);
         }
     }
+}
+
+/// Returns whether `space` has a key of several fields, the last of which is not a text.
+fn ends_key_without_text(space: &DeValue<'_>) -> Option<bool> {
+    let template = space.get("key")?.get_ref().as_str()?;
+    let (before, last) = template.rsplit_once('{')?;
+    let (name, _) = last.split_once('}')?;
+
+    let field = space.get("fields")?.get_ref().get(name)?.get_ref();
+    let kind = field.get("type").map_or(field, |kind| kind.get_ref());
+    Some(before.contains('{') && kind.as_str() != Some("text"))
 }

@@ -86,6 +86,8 @@ pub struct Space {
     pub(crate) is_deletable: bool,
     /// Whether its formulas see no difference between an absent field and a null one.
     pub(crate) takes_absent_for_null: bool,
+    /// Whether the last text of a key may contain separators, even if other fields follow it.
+    pub(crate) has_text_in_keys: bool,
     pub(crate) cases: Vec<TestCase>,
     pub(crate) line: usize,
     /// The line of each written rule.

@@ -23,7 +23,7 @@ use crate::encoding::totals::Measure;
 use crate::encoding::transaction::Transaction;
 
 /// The highest number to which a writer can skip. It has 15 digits, so the numbers that follow it
-/// are still exact in JavaScript and in spreadsheets' files.
+/// are still exact in JavaScript.
 const STATED_MAX: i128 = 999_999_999_999_999;
 /// The bytes of JSON that count as one step of a rule.
 const JSON_BYTES_PER_STEP: usize = 3;

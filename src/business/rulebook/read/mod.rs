@@ -83,8 +83,10 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
         return Err(items[index].key_error(&reason));
     }
 
-    let pins = Table(top.entries("pinned")?).only(&["time_zone", "absent_is_null"])?;
+    let pins =
+        Table(top.entries("pinned")?).only(&["time_zone", "text_in_keys", "absent_is_null"])?;
     for space in &mut spaces {
+        space.has_text_in_keys = pins.flag("text_in_keys")?;
         space.takes_absent_for_null = pins.flag("absent_is_null")?;
     }
 

@@ -116,6 +116,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         company_groups: Arc::default(),
         is_deletable: true,
         takes_absent_for_null: false,
+        has_text_in_keys: false,
         cases: Vec::new(),
         line: item.key_error("").line,
         rule_lines: Vec::new(),

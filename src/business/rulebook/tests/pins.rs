@@ -122,3 +122,16 @@ fn a_formula_that_needs_an_optional_field_is_warned_of() {
     };
     assert!(warning.message.contains("optional field fee"));
 }
+
+#[test]
+fn a_text_before_the_number_of_a_key_may_contain_its_separator() {
+    let file = "edition = 2\n[spaces.bills]\nowner = 'alice'\nkey = '{order}/{number}'\n\
+                fields = { order = 'text', number = { type = 'integer', default = 'next' } }\n";
+    assert_eq!(unpinned(&pinned(file)), file);
+
+    let record = br#"{"order":"HQ/2027/01","number":1}"#;
+    for (text, is_allowed) in [(file.to_owned(), false), (pinned(file), true)] {
+        let checked = parse(&text).spaces()[0].check_value(b"bills/HQ/2027/01/1", record);
+        assert_eq!(checked.is_ok(), is_allowed, "{text}");
+    }
+}

@@ -52,7 +52,7 @@ export const SETTINGS = new Set(
   description owner writers readers prefix prefix_hex hide_keys forgettable mode deletable
   keep_versions keep_for key fields totals rules cases label columns sums amount actions finished
   type one_of refers_to lines places optional fixed erasable computed default public unit multiline
-  sum count by where per pinned absent_is_null`.split(/\s+/),
+  sum count by where per pinned text_in_keys absent_is_null`.split(/\s+/),
 );
 
 /** @template {{name: string}} T @param {T[]} items @param {string} wanted */

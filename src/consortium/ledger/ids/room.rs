@@ -2,8 +2,8 @@
 //!
 //! An id stays charged to the account under which it was signed, so changing keys frees nothing. If
 //! the members vote for a share of the remembered transactions, the account gets the same fraction
-//! of the ids. Room returns slowly, and from format 7 never, so keys without a name cannot take the last half of the common
-//! room, as with storage.
+//! of the ids. Room returns slowly, and from format 7 never, so keys without a name cannot take the
+//! last half of the common room, as with storage.
 
 use std::collections::BTreeMap;
 

@@ -11,9 +11,9 @@
 //! every release recognise the confirmed write as an attempt with that id.
 //!
 //! Named writes stay in memory, and so for only a day. After that, only the signer's lookup finds
-//! the first attempt. From format 7, a table that has many of them remembers only that a
-//! key has written, once in each chunk. Every write of the name's next key then has a twin, which
-//! costs its signer a confirmation but lets no retry through.
+//! the first attempt. From format 7, a table that has many of them remembers only that a key has
+//! written, once in each chunk. Every write of the name's next key then has a twin, which costs its
+//! signer a confirmation but lets no retry through.
 //!
 //! Invariants:
 //! - Two keys of one name do not both succeed with one marked operation while it is promised.

@@ -30,7 +30,7 @@ use super::frame::Claim;
 
 /// How long a transaction can claim an upload. A client sends it within its timeout.
 const CLAIMABLE_FOR: Duration = Duration::from_mins(10);
-/// How long an upload is kept at least. The last claim has five minutes of a working ledger to execute.
+/// When an upload becomes overdue. The last claim has five minutes of a working ledger to execute.
 const LIFETIME: Duration = Duration::from_mins(15);
 /// How many blocks an overdue upload stays. Clients sign for at most 6,000 blocks by default.
 const EXPIRY_BLOCKS: u64 = 10_000;

@@ -11,6 +11,7 @@ use super::Object;
 use crate::plan::Company;
 
 pub(crate) const ORDER: &str = "orders/1";
+pub(crate) const TICKETS: &str = "tickets/";
 pub(crate) const BILLS: &str = "bills/";
 pub(crate) const FEES: &str = "fees/";
 /// The limit of the net amounts that are due, and also of their private costs.
@@ -32,6 +33,12 @@ fields.lines.lines = { kind = { one_of = ['work', 'travel'] }, hours = 'integer'
 ";
 /// The other spaces of the flag `totals`. They end with `orders`, so that [`COUNT`] can follow.
 pub(super) const SPACES: &str = "\
+[spaces.tickets]
+owner = 'alice'
+writers = ['alice', 'bob', 'carol', 'dave']
+key = '{number}'
+fields.number = { type = 'integer', default = 'next' }
+fields.text = 'text'
 [spaces.bills]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
@@ -69,6 +76,8 @@ pub(super) const COUNT: &str = "totals.due = { count = 'bills', where = { status
 
 #[derive(Default)]
 pub(crate) struct Bills {
+    /// The highest number that a ticket is known to have.
+    pub(crate) highest_ticket: u64,
     /// The number of bills that have been sent.
     sent: i64,
     /// The limit of the costs, if a step has changed it.

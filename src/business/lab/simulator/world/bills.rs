@@ -48,6 +48,7 @@ impl World {
         let mut companies = vec![step.company];
         if step.has(Flag::Together) {
             companies = vec![Company::Alice, Company::Bob, step.company];
+            Box::pin(self.write_tickets(&companies)).await?;
         }
 
         let mut amounts = Vec::new();

@@ -28,6 +28,7 @@ mod safeguards;
 mod stalls;
 mod sums;
 mod tasks;
+mod tickets;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
