@@ -53,47 +53,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(Limit::ReadersKeepValues),
     },
     Exception {
-        name: "fixed-value-in-an-erasable-part",
-        symptoms: &[FixedFieldChanged],
-        when: &[&[Erased], &[Erasable], &[RulebookChanged]],
-        reason: Reason::Fault {
-            cause: "A value stays erasable after its field has become fixed, until it is written \
-                    again.",
-            remedy: "Members allow only the erasures that the present rulebook allows.",
-        },
-    },
-    Exception {
-        name: "loss-unlocks-fixed-field",
-        symptoms: &[FixedFieldChanged],
-        when: &[&[MayBeRemoved]],
-        reason: Reason::Fault {
-            cause: "A client takes a fixed value that a vote has removed for an absent one.",
-            remedy: "A vote spares the records that other companies hold.",
-        },
-    },
-    Exception {
-        name: "space-removed-with-its-owner",
-        symptoms: &[Stuck, ValidRefused],
-        when: &[
-            &[OwnerRemoved],
-            &[In(Space::Claims), In(Space::Stock), NoPrivateFields],
-        ],
-        reason: Reason::Fault {
-            cause: "A vote that removes a company's data also removes the spaces that it owns.",
-            remedy: "A vote spares the spaces that the rulebook declares.",
-        },
-    },
-    Exception {
-        name: "document-removed-with-its-uploader",
-        symptoms: &[FileLost],
-        when: &[&[DataRemoved]],
-        reason: Reason::Fault {
-            cause: "A vote that removes a company's data also removes its documents from the \
-                    records of others.",
-            remedy: "A vote spares the records that other companies hold.",
-        },
-    },
-    Exception {
         name: "lost-input-locks-a-record",
         symptoms: &[Uncheckable, CopyLacks, ValidRefused, Stuck],
         when: &[&[LostInput]],

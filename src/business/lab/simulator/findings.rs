@@ -46,8 +46,8 @@ pub(crate) enum Symptom {
     EmptyClosing,
     /// A private field got a value without the signature of one of its readers.
     StrangerWrote,
-    /// A space has changed without a rulebook, a key outside the rulebook has got a value, or an
-    /// unsafe rulebook was proposed.
+    /// A space has changed without a rulebook, a key outside the rulebook has got a value, an
+    /// unsafe rulebook was proposed, or a hostile step has harmed a record.
     Bypassed,
     /// Another company has acted for a partner, or a suspended partner has written.
     PartnerOverruled,
@@ -121,8 +121,6 @@ pub(crate) enum Fact {
     Slip(Slip),
     /// The program whose copy differs.
     Copy(Program),
-    /// The rulebook in effect gives the record's space no private field.
-    NoPrivateFields,
     /// The write is meant to follow an erasure.
     Rewrite,
     Put,
@@ -139,8 +137,6 @@ pub(crate) enum Fact {
     JustKilled,
     /// The value is uploaded separately, so that it can be erased.
     Erasable,
-    /// A vote has removed the data of a company that may have stored the value.
-    MayBeRemoved,
     /// The writer's company had yet to accept a new identity key.
     UnacceptedIdentity,
     /// The record is secret, and the writer may have checked its fields against an older rulebook.
@@ -167,9 +163,10 @@ pub(crate) enum Fact {
 
     Closing,
     RulebookChanged,
+    /// A vote has removed data before format 7, which may have been that of other companies too.
     DataRemoved,
-    /// The data of the spaces' owner was removed, at any time.
-    OwnerRemoved,
+    /// A vote has ended a company's open agreements, and has left all records.
+    AgreementsRemoved,
     KeyReplaced,
     IdentityReplaced,
     KeyAccepted,

@@ -200,9 +200,46 @@ impl Model {
 
     /// Returns a company that must be able to erase a value of the record, if there is one.
     pub(crate) fn eraser(&self, key: &str) -> Option<Company> {
+        if self.may_have_become_fixed(key) {
+            return None;
+        }
+
         let values = self.values.iter().filter(|value| value.key == key);
         let mut stored = values.filter(|value| value.presence == Presence::Stored);
         stored.find_map(|value| value.erasers.first().copied())
+    }
+
+    /// Returns whether an erasable part of the record may have a field that is now fixed.
+    pub(crate) fn may_have_become_fixed(&self, key: &str) -> bool {
+        let mut fields = self.rulebook.private.values();
+        self.records
+            .get(key)
+            .is_some_and(|history| history.is_redeclared && history.record.space == Space::Packs)
+            && fields.any(|protection| protection.is_fixed)
+    }
+
+    /// Returns whether the rulebook in effect has documents, and does not let anybody erase them.
+    pub(crate) fn has_lasting_documents(&self) -> bool {
+        let protection = self.rulebook.protection(Space::Packs, Field::Scan);
+        protection.is_some_and(|protection| !protection.is_erasable)
+    }
+
+    /// Returns whether the record has a value that the rulebook does not let `company` read.
+    pub(crate) fn has_value_of_others(&self, key: &str, company: Company) -> bool {
+        let Some(content) = self.content(key) else {
+            return false;
+        };
+
+        let is_pack = self.records[key].record.space == Space::Packs && self.is_in_rulebook(key);
+        is_pack
+            && content.fields.iter().any(|(field, marker)| {
+                let value = &self.values[marker.0];
+                let protection = self.rulebook.protection(Space::Packs, *field);
+                value.presence == Presence::Stored
+                    && !value.entitled.is_empty()
+                    && protection
+                        .is_some_and(|now| !now.readers(content.parties).contains(&company))
+            })
     }
 
     /// Returns whether a delivery has to send the value, because no `forget` can erase it and no
@@ -296,7 +333,7 @@ impl Model {
         for (index, event) in self.events.iter().enumerate() {
             let is_lasting = matches!(
                 event.fact,
-                Fact::Closing | Fact::OwnerRemoved | Fact::HistoryLimited | Fact::LostInput
+                Fact::Closing | Fact::HistoryLimited | Fact::LostInput
             );
             let concerns_key = key == event.key || (event.is_prefix && key.starts_with(&event.key));
             if concerns_key && (is_lasting || index >= origin.first_event) {

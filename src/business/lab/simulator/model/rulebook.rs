@@ -17,6 +17,15 @@ fields.price = { type = 'text', readers = ['alice', 'bob'] }
 owner = 'alice'
 ";
 
+const VISIT_SPACES: &str = "\
+[spaces.sites]
+owner = 'alice'
+fields.name = 'text'
+[spaces.visits]
+owner = 'bob'
+fields.site = { refers_to = 'sites' }
+";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rulebook {
     pub(crate) has_totals: bool,
@@ -26,6 +35,7 @@ pub(crate) struct Rulebook {
     pub(crate) has_quotes: bool,
     pub(crate) has_invoices: bool,
     pub(crate) has_partners: bool,
+    pub(crate) has_visits: bool,
     pub(crate) spaces: BTreeMap<Space, Settings>,
     /// The private fields of `packs`.
     pub(super) private: BTreeMap<Field, Protection>,
@@ -83,6 +93,7 @@ impl Rulebook {
         self.has_quotes |= arguments.flags.contains(&Flag::Quotes);
         self.has_partners |= arguments.flags.contains(&Flag::Partners);
         self.has_invoices |= arguments.flags.contains(&Flag::Invoices);
+        self.has_visits |= arguments.flags.contains(&Flag::Visits);
     }
 
     /// Returns the first rulebook of a plan. It has the space `stock` if `edits` add no other.
@@ -269,6 +280,9 @@ impl fmt::Display for Rulebook {
 
         if self.has_quotes {
             f.write_str(quotes::SPACE)?;
+        }
+        if self.has_visits {
+            f.write_str(VISIT_SPACES)?;
         }
         if self.has_invoices {
             f.write_str(invoices::SPACES)?;

@@ -175,10 +175,6 @@ impl Model {
     /// Reports that the valid `write` has failed.
     pub(crate) fn report_refusal(&mut self, write: &Write, detail: &str) {
         let mut origin = write.origin.clone();
-        if self.rulebook.has_no_private_fields(write.record.space) {
-            origin.facts.insert(Fact::NoPrivateFields);
-        }
-
         let last = self.events.last();
         if last.is_some_and(|event| event.fact == Fact::RulebookChanged) {
             origin.facts.insert(Fact::JustRevised);

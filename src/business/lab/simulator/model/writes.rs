@@ -162,8 +162,13 @@ impl Model {
             return;
         }
 
+        // A field that was erased before it became fixed has no value to keep.
         if let Some(&earlier) = old.fields.get(&field)
             && protection.is_fixed
+            && !matches!(
+                self.values[earlier.0].presence,
+                Presence::Erased | Presence::Doubtful
+            )
         {
             self.report_value(
                 Symptom::FixedFieldChanged,
@@ -256,6 +261,10 @@ impl Model {
             }
 
             let is_current = current.fields.get(&value.field) == Some(&Marker(index));
+            let protection = self.rulebook.protection(write.record.space, value.field);
+            if is_current && protection.is_some_and(|protection| protection.is_fixed) {
+                continue;
+            }
 
             // After a rulebook has changed the readers, the value can still be in its first part.
             let first_readers = value.protection.readers(current.parties);
@@ -286,7 +295,7 @@ impl Model {
         self.note_at(&write.key, Fact::Erased);
     }
 
-    /// Applies a vote that has removed the data of `company`, and has left `key` at `version`.
+    /// Applies a vote on the data of `company` before format 7, which has left `key` at `version`.
     pub(crate) fn removed_data(
         &mut self,
         company: Company,
@@ -297,7 +306,6 @@ impl Model {
         for value in self.values.iter_mut().filter(|value| value.key == key) {
             if value.presence == Presence::Stored && value.permitted.contains(&company) {
                 value.presence = Presence::Doubtful;
-                value.origin.facts.insert(Fact::MayBeRemoved);
             }
         }
 

@@ -702,10 +702,6 @@ impl Generator {
         if let Some(record) = step.arguments.record {
             self.guess_effect(&step, record);
         }
-        if step.kind == Kind::RemoveData && step.has(Flag::Everybody) {
-            self.holders
-                .retain(|_, holder| Some(*holder) != step.arguments.with);
-        }
 
         self.steps.push(step);
         let unaudited = self

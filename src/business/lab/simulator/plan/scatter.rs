@@ -12,6 +12,8 @@ use crate::model::invoices::{BUYER, SELLERS};
 
 /// The probability of an attempt to bypass the rulebook before each other step.
 const BYPASS_PERCENT: u32 = 3;
+/// The probability of an attack on a record after a step that invites one.
+const ATTACK_PERCENT: u32 = 40;
 /// The probability of a step on bills before each other step.
 const BILL_PERCENT: u32 = 20;
 /// The probability that the story of a quote begins before a step.
@@ -49,6 +51,8 @@ impl Plan {
         self.add_bypasses(&mut dice);
         if self.seed.is_multiple_of(3) {
             self.add_upgrade(&mut dice);
+        } else {
+            self.add_attacks(&mut dice);
         }
         if is_real {
             return;
@@ -188,6 +192,38 @@ impl Plan {
         }
     }
 
+    /// Lets a hostile company try to harm what a document, a new rulebook or a vote has touched.
+    fn add_attacks(&mut self, dice: &mut Dice) {
+        let has_visits = dice.percent(ATTACK_PERCENT);
+        if has_visits {
+            self.extend_first_rulebook(Flag::Visits);
+        }
+
+        for index in (0..self.steps.len()).rev() {
+            let kind = self.steps[index].kind;
+            if !dice.percent(ATTACK_PERCENT) {
+                continue;
+            }
+
+            if kind == Kind::Attach {
+                self.insert_later(
+                    dice,
+                    index + 1,
+                    Step::new(Company::Alice, Kind::EraseDocument),
+                );
+            }
+            if matches!(kind, Kind::Revise | Kind::ApproveRulebook) {
+                let attack = Step::new(dice.pick(Company::ALL), Kind::DropParts);
+                self.insert_later(dice, index + 1, attack);
+            }
+            if has_visits && matches!(kind, Kind::Revise | Kind::RemoveData | Kind::Restore) {
+                self.insert_later(dice, index + 1, Step::new(Company::Alice, Kind::DeleteSite));
+                self.steps
+                    .insert(index, Step::new(Company::Bob, Kind::Visit));
+            }
+        }
+    }
+
     /// Lets one company consent in the first half of the plan, and the others some steps later.
     fn add_upgrade(&mut self, dice: &mut Dice) {
         let index = self.steps.len() / dice.pick(&[2, 3, 4, 6]);
@@ -196,6 +232,19 @@ impl Plan {
 
         step.arguments.flags.insert(Flag::Everybody);
         self.insert_later(dice, index + 1, step);
+
+        // The previous format cannot change, so its known faults are left out: a vote removes the
+        // records of others, and a field that becomes fixed can still be erased.
+        let upgraded = self
+            .steps
+            .iter()
+            .rposition(|step| step.kind == Kind::Upgrade);
+        let mut later = self.steps.split_off(upgraded.unwrap_or_default());
+        self.steps.retain(|step| step.kind != Kind::RemoveData);
+        self.steps.append(&mut later);
+        for step in &mut self.steps {
+            step.arguments.flags.remove(&Flag::Fixed);
+        }
     }
 
     fn extend_first_rulebook(&mut self, flag: Flag) {

@@ -216,6 +216,14 @@ words! {
         ProposeFirstEdition = "propose-first-edition",
         /// Tries to propose a rulebook with a private field and an ordinary space without fields.
         ProposeFieldless = "propose-fieldless",
+        /// Tries to erase a piece of a document that is not declared as erasable.
+        EraseDocument = "erase-document",
+        /// Tries to write a pack without the private values that other companies can read.
+        DropParts = "drop-parts",
+        /// Bob writes a visit that refers to alice's site, or deletes it. This one must succeed.
+        Visit = "visit",
+        /// Alice deletes that site, which must succeed exactly if it has no visit.
+        DeleteSite = "delete-site",
     }
 }
 
@@ -383,6 +391,8 @@ words! {
         Partners = "partners",
         /// The rulebook also gets invoices.
         Invoices = "invoices",
+        /// The rulebook also gets sites, and visits that refer to them.
+        Visits = "visits",
         /// A closing puts its books into archives that no member serves.
         Unserved = "unserved",
         /// A quote is read by a layout that was saved from another file.

@@ -123,9 +123,6 @@ impl World {
                 if outcome != Outcome::Done {
                     let detail = format!("`{step}` gives {outcome:?}");
                     let mut origin = Origin::default();
-                    if self.model.rulebook.has_no_private_fields(record.space) {
-                        origin.facts.insert(Fact::NoPrivateFields);
-                    }
                     if step.kind == Kind::Forget {
                         origin.facts.insert(Fact::Forget);
                     }

@@ -196,10 +196,13 @@ impl World {
         }
         tokio::time::sleep(SETTLING_TIME).await;
 
-        self.model.note(Fact::DataRemoved);
-        if account == Company::Alice {
-            self.model.note(Fact::OwnerRemoved);
+        // Every space has several writers, so from format 7 all oracles apply as before the vote.
+        if self.ledger.is_upgraded().await? {
+            self.model.note(Fact::AgreementsRemoved);
+            return self.check_bills().await;
         }
+
+        self.model.note(Fact::DataRemoved);
         for key in self.model.keys() {
             if let Some(newest) = self.observer.newest(&key).await? {
                 self.model

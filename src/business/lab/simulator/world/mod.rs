@@ -20,6 +20,7 @@ mod life;
 mod limits;
 mod observer;
 mod outages;
+mod owners;
 mod partners;
 mod programs;
 mod quotes;
@@ -115,6 +116,8 @@ struct World {
     key_accepted_at: Option<Instant>,
     /// Proofs may show other records only on a ledger that has had pages from before format 7.
     neighbours: Neighbours,
+    /// Whether every rulebook has told the members how to protect its records.
+    has_protections: bool,
 }
 
 /// Executes `plan` in the working directory, which must be empty.
@@ -197,6 +200,7 @@ impl World {
             ballot: None,
             revised_at: None,
             key_accepted_at: None,
+            has_protections: format >= Feature::ProtectedRecords.first_format(),
             neighbours: if format < Feature::RowDigests.first_format() {
                 Neighbours::Accepted
             } else {
@@ -285,6 +289,9 @@ impl World {
                 Outcome::Skipped
             }
             Kind::ChangeSpace => self.change_space(step).await?,
+            Kind::EraseDocument | Kind::DropParts | Kind::Visit | Kind::DeleteSite => {
+                self.attack_record(step).await?
+            }
             Kind::PutOutside => self.put_outside(step).await?,
             Kind::ProposeFirstEdition | Kind::ProposeFieldless => {
                 self.propose_unsafe_rulebook(step).await?

@@ -333,7 +333,10 @@ impl World {
             // A request that has yet to be repeated was prepared before the erasure too.
             let requests = self.requests.iter().map(|request| &request.write);
             proposals.extend(requests.filter(|write| !write.rewrites_erased()));
-            if !matches!(outcome, Outcome::Refused(_)) {
+            // The parts are erased one by one, and the members refuse only that of a fixed field.
+            if !matches!(outcome, Outcome::Refused(_))
+                || self.model.may_have_become_fixed(&write.key)
+            {
                 self.model.forgot(&write, is_complete, &proposals);
             }
             self.search_traffic().await?;

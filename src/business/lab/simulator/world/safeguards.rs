@@ -144,7 +144,12 @@ impl World {
         Ok(spaces.find(|space| space.prefix == prefix.as_bytes()))
     }
 
-    fn require_refusal(&mut self, step: &Step, outcome: Outcome, has_effect: bool) -> Outcome {
+    pub(super) fn require_refusal(
+        &mut self,
+        step: &Step,
+        outcome: Outcome,
+        has_effect: bool,
+    ) -> Outcome {
         if outcome == Outcome::Done || has_effect {
             let detail = format!("`{step}` gives {outcome:?}");
             self.model
