@@ -11,7 +11,6 @@ use consortium_records::{Query, RULEBOOK};
 use tokio::time::{Instant, sleep};
 
 use crate::desk::Desk;
-use crate::private_totals::nearly_full;
 use crate::review::{doubts, replaced_identities, unknown_name, unreadable};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,10 +32,6 @@ const LAG: Failure = (
 );
 const WRITES: Failure = ("writes", "the desk's writes do not reach the ledger");
 const KEY: Failure = ("key", "the desk's key has lost its name, so it cannot sign");
-const TOTALS: Failure = (
-    "totals",
-    "a private total is close to its limit of 256 records",
-);
 const BOOKS: Failure = (
     "books",
     "no member serves some closed records, so open ones that need them have no values or tasks",
@@ -82,7 +77,6 @@ const CHECKS: &[Failure] = &[
     SETTINGS,
     READER,
     PARTNER,
-    TOTALS,
     BOOKS,
     CLOCK,
     PROVIDER,
@@ -99,7 +93,6 @@ pub(crate) struct Readings {
     lag_transactions: u64,
     has_name: bool,
     is_reader: bool,
-    has_full_total: bool,
     lacks_book: bool,
     /// The companies whose new identity keys have not been accepted.
     unknown_partners: Vec<String>,
@@ -124,7 +117,6 @@ impl Health {
             lag_transactions: 0,
             has_name: true,
             is_reader: true,
-            has_full_total: false,
             lacks_book: false,
             unknown_partners: Vec::new(),
             is_provider_down: false,
@@ -205,12 +197,6 @@ impl Health {
                 self.readings().unknown_partners = replaced.keys().cloned().collect();
                 findings.extend(replaced.into_values());
             }
-            if let Some(rulebook) = &book.rulebook {
-                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                let mut full = nearly_full(rulebook, &desk.mirror.last_known().tables, now);
-                self.readings().has_full_total = !full.is_empty();
-                findings.append(&mut full);
-            }
             let mut missing_books = desk.mirror.last_known().missing_books();
             self.readings().lacks_book = !missing_books.is_empty();
             findings.append(&mut missing_books);
@@ -255,7 +241,6 @@ impl Health {
             (SETTINGS, unknown_name(&desk.config, &book).is_some()),
             (READER, !readings.is_reader),
             (PARTNER, !readings.unknown_partners.is_empty()),
-            (TOTALS, readings.has_full_total),
             (BOOKS, readings.lacks_book),
             (CLOCK, desk.store.is_clock_wrong()),
             (PROVIDER, readings.is_provider_down),

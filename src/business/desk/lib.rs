@@ -40,7 +40,6 @@ mod mail;
 mod migrate;
 mod mirror;
 mod page;
-mod private_totals;
 mod problem;
 mod records;
 mod review;

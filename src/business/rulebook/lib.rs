@@ -37,9 +37,7 @@ mod zones;
 pub use self::action::{Action, Availability, Deadline, Expression, Premise};
 pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::check::{Finding, Report};
-pub use self::derive::{
-    Completed, Incomplete, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal,
-};
+pub use self::derive::{Completed, Incomplete, PrivateTotal, SpaceTotal};
 pub use self::error::Error;
 pub use self::export::{ExportError, export};
 pub use self::field::{Companies, Derivation, Field};

@@ -78,6 +78,11 @@ pub fn share_in(total: &SpaceTotal, key: &[u8], record: &[u8]) -> Option<i128> {
     is_zero.then_some(0)
 }
 
+/// Returns a text that is the same for two totals only if [`share_in`] is.
+pub fn amounts_id(total: &SpaceTotal) -> String {
+    format!("{}{}", total.total.key_prefix(), total.is_amount_optional)
+}
+
 /// Returns whether every value of `old` also has the type of `new`.
 pub fn is_widened(old: &Field, new: &Field) -> bool {
     match (&old.kind, &new.kind) {

@@ -4,7 +4,7 @@
 //! ledger, but every release must find the same breaches with them.
 
 use consortium_crypto::sha256;
-use consortium_rulebook::{PRIVATE_TOTAL_RECORDS_MAX, Rulebook};
+use consortium_rulebook::Rulebook;
 
 #[test]
 fn a_rulebook_compiles_to_the_same_public_and_private_rules() {
@@ -78,5 +78,4 @@ fn a_rulebook_has_its_limits() {
         parse(most).expect(limit);
         assert!(parse(most + 1).is_err(), "{limit}");
     }
-    assert_eq!(PRIVATE_TOTAL_RECORDS_MAX, 256);
 }

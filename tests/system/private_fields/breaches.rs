@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::companies::{Companies, Company, assert_refused};
 use super::guards::{force, propose};
 
-const RULEBOOK: &str = r#"
+pub(super) const RULEBOOK: &str = r#"
 edition = 2
 members = ["alice", "bob", "carol"]
 
@@ -59,7 +59,7 @@ writers = ["alice", "bob"]
 
 /// Writes `record` as a hostile program of alice would. Its one group keeps its name, and gets a
 /// new part with these `private` fields.
-async fn spoil(alice: &Company, key: &str, mut record: Value, private: Value) {
+pub(super) async fn spoil(alice: &Company, key: &str, mut record: Value, private: Value) {
     let stored = alice.entries.with_stored_records().read(key).await;
     let stored = stored.expect("an answer");
     let old: Value = stored.json().expect("JSON").expect("a record");
@@ -78,12 +78,12 @@ async fn spoil(alice: &Company, key: &str, mut record: Value, private: Value) {
     force(alice, write.put(part_key, private.to_string())).await;
 }
 
-async fn write(company: &Company, key: &str, record: Value) {
+pub(super) async fn write(company: &Company, key: &str, record: Value) {
     let written = company.entries.write_json(key, &record).await;
     written.unwrap_or_else(|error| panic!("{key}: {error}"));
 }
 
-async fn billed(company: &Company, order: &str) -> Option<String> {
+pub(super) async fn billed(company: &Company, order: &str) -> Option<String> {
     let mut totals = company.entries.totals(order).await.expect("totals");
     totals.remove(0).1
 }

@@ -74,15 +74,6 @@ async fn writers_fill_in_records_and_keep_within_a_private_limit() {
     // Bob cannot read the budget, so he cannot tell whether he would exceed it.
     let expense = bob.entries.write("expenses/", claim("A", 11)).await;
     assert_refused(expense, "propose the write");
-
-    let mut too_many = Transaction::default();
-    for number in 1..=257 {
-        too_many = too_many.put(format!("expenses/A/{number}"), claim("A", 0));
-    }
-    assert_refused(
-        bob.entries.transact(too_many).await,
-        "at most 256 records in expenses",
-    );
 }
 
 fn claim(order: &str, amount: i64) -> String {

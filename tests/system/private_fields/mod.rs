@@ -16,3 +16,4 @@ mod plans;
 mod proofs;
 mod records;
 mod shell;
+mod sums;

@@ -249,7 +249,10 @@ impl Request {
         }
         let mut entries: Vec<Entry> = by_index.into_values().collect();
         #[cfg(feature = "confidential")]
-        self.entries.open_records(&mut entries).await?;
+        self.entries
+            .in_state(height)
+            .open_records(&mut entries)
+            .await?;
 
         let names = self.names(&entries).await?;
         for (item, entry) in items.iter_mut().zip(&mut entries) {

@@ -62,6 +62,7 @@ mod tests;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use consortium_application::kv;
 use consortium_committee::Height;
@@ -115,6 +116,8 @@ pub struct Entries {
     facts: Option<Arc<BatchFacts>>,
     /// Whether their reads are among many that are made at the same time.
     shares_queries: bool,
+    /// The height of the state that they read instead of the current one, or 0 once it is gone.
+    state: Option<Arc<AtomicU64>>,
     #[cfg(feature = "confidential")]
     depth: Depth,
     /// The archive in which an erasure looks up closed keys.
@@ -160,6 +163,7 @@ impl Entries {
             root: None,
             facts: None,
             shares_queries: false,
+            state: None,
             #[cfg(feature = "confidential")]
             depth: Depth::Checked,
             #[cfg(feature = "confidential")]

@@ -88,6 +88,10 @@ pub(super) struct Reader {
     pub(super) rulebooks: super::records::Rulebooks,
     #[cfg(feature = "confidential")]
     pub(super) sound_versions: super::records::SoundVersions,
+    #[cfg(feature = "confidential")]
+    pub(super) histories: super::records::Histories,
+    #[cfg(feature = "confidential")]
+    pub(super) saved_sums: super::records::SavedSums,
     /// The company of `secret` if it was found, and when it was looked up.
     #[cfg(feature = "confidential")]
     pub(super) company: tokio::sync::Mutex<Option<(tokio::time::Instant, Option<String>)>>,
@@ -110,6 +114,10 @@ impl Reader {
             rulebooks: Default::default(),
             #[cfg(feature = "confidential")]
             sound_versions: Default::default(),
+            #[cfg(feature = "confidential")]
+            histories: Default::default(),
+            #[cfg(feature = "confidential")]
+            saved_sums: Default::default(),
             #[cfg(feature = "confidential")]
             company: Default::default(),
         }

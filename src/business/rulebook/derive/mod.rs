@@ -29,9 +29,6 @@ pub(crate) use self::names::{Input, Names, Purpose};
 use crate::book::Rulebook;
 use crate::space::Space;
 
-/// The most records in a private total, because each reader has to decrypt them all.
-pub const PRIVATE_TOTAL_RECORDS_MAX: usize = 256;
-
 /// The sum or the count of the records that refer to a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

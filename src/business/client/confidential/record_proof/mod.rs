@@ -17,7 +17,7 @@ use consortium_records::{Version, raw_fields};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::evidence::{Evidence, Lack};
-pub(crate) use self::totals::{VERSIONS_MAX, has_counter};
+pub(crate) use self::totals::has_counter;
 use super::DisclosureFile;
 use super::disclosure::Fields as DisclosureFields;
 use crate::verify::file_kind::is_of_kind;
@@ -26,7 +26,7 @@ use crate::{ClientError, Page, TrustRoot};
 const KIND: &str = "consortium record 1";
 /// The most further states of a file. Each can be a rulebook to compile.
 pub(crate) const STATES_MAX: usize = 64;
-/// The most parts of a file. A private total can have 256 records.
+/// The most parts of a file. A rule that needs a larger private total stays unchecked.
 pub(crate) const PARTS_MAX: usize = 512;
 
 /// A claim about one version of a record with private fields. Trust it only after

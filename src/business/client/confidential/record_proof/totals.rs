@@ -18,11 +18,11 @@ use consortium_rulebook::unstable::share_in;
 use consortium_rulebook::{PrivateTotal, Rulebook, View};
 
 use super::evidence::{Evidence, Lack, newest_at};
-use super::{STATES_MAX, ShownRecord};
+use super::{PARTS_MAX, STATES_MAX, ShownRecord};
 use crate::Page;
 
 /// The most versions under the prefix of one total, which bounds the work that a file can cause.
-pub(crate) const VERSIONS_MAX: usize = 4096;
+const VERSIONS_MAX: usize = 4096;
 
 impl Evidence {
     /// Returns `total` before and after the write, and adds its other records to `context`.
@@ -38,6 +38,7 @@ impl Evidence {
         let mut before = Vec::new();
         let mut after = Vec::new();
         let mut times_us = Vec::new();
+        let earlier_lacks = lacks.len();
         for entries in listing.chunk_by(|one, next| one.key == next.key) {
             if !entries.iter().any(|entry| is_in_group(total, entry)) {
                 continue;
@@ -65,6 +66,16 @@ impl Evidence {
                 after.push(units);
                 context.extend(record.filter(|record| !context.contains(record)));
             }
+        }
+
+        // No file has room for so many parts, so collecting some of them would be in vain.
+        let new_lacks = lacks[earlier_lacks..].iter();
+        if new_lacks
+            .filter(|lack| matches!(lack, Lack::Part(_)))
+            .count()
+            > PARTS_MAX
+        {
+            lacks.truncate(earlier_lacks);
         }
 
         let (count, since_us) = self.write_count(total, listed_us, lacks)?;

@@ -9,9 +9,11 @@
 #[cfg(feature = "confidential")]
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 #[cfg(feature = "confidential")]
 use bytes::Bytes;
+use consortium_committee::Height;
 use consortium_records::Query;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -142,12 +144,35 @@ impl Entries {
             .map_or(&writer.client, |facts| &facts.client))
     }
 
+    /// Returns a clone that reads the state at `height` for as long as a member has it. It is for
+    /// what the records of a page depend on, which then takes one request instead of a quorum's.
+    #[cfg(feature = "confidential")]
+    pub(in crate::entries) fn in_state(&self, height: Height) -> Self {
+        Self {
+            state: Some(Arc::new(height.0.into())),
+            ..self.clone()
+        }
+    }
+
     /// Returns the first page of the answer to `query` from `origin`.
     pub(in crate::entries) fn page_of<'a>(
         &self,
         origin: &'a Origin,
         query: Query,
     ) -> BoxFuture<'a, Result<Page, Error>> {
+        if let Some(state) = &self.state
+            && let height @ 1.. = state.load(Ordering::Relaxed)
+        {
+            let state = Arc::clone(state);
+            return Box::pin(async move {
+                if let Ok(page) = origin.page_in(Height(height), query.clone()).await {
+                    return Ok(page);
+                }
+                state.store(0, Ordering::Relaxed);
+                origin.page(query).await
+            });
+        }
+
         if self.shares_queries {
             return origin.shared_page(query);
         }

@@ -109,6 +109,7 @@ impl Entries {
             return Ok(Vec::new());
         };
 
+        opening.load_sums(&book);
         let mut writes = opening.effects_of_sets(&book, sets).await?;
         let mut limited = Vec::new();
         for Effect { key, old, new, .. } in &writes {
@@ -141,6 +142,7 @@ impl Entries {
         opening
             .check_pending(&mut pending, writes, opened, &signers)
             .await?;
+        opening.save_sums(&pending).await;
         for (key, record) in &limited {
             opening
                 .guard_unseen_totals(key, record, agreement, &pending)

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use consortium_engine_client::unstable::lock;
 use consortium_rulebook::{PrivateRule, Rulebook, Space};
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 use super::correction::{Attempt, is_agreed, needs_history};
 use super::object::Object;
@@ -58,9 +59,19 @@ impl Dispute {
 #[derive(Default)]
 pub(crate) struct SoundVersions(Mutex<BTreeSet<VersionId>>);
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct VersionId {
-    key: Vec<u8>,
+impl SoundVersions {
+    pub(super) fn add(&self, versions: &[VersionId]) {
+        let mut sound = lock(&self.0);
+        if sound.len() >= SOUND_VERSIONS_MAX {
+            sound.clear();
+        }
+        sound.extend(versions.iter().cloned());
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct VersionId {
+    pub(super) key: Vec<u8>,
     number: u64,
     /// A key can start again at version 1 after a ballot has removed it.
     time_us: Option<u64>,
@@ -74,6 +85,12 @@ pub(super) struct Verdicts {
     known: Mutex<BTreeMap<(VersionId, usize), Option<Dispute>>>,
     /// Whether a check has lacked a value that may still arrive.
     are_provisional: AtomicBool,
+}
+
+impl Verdicts {
+    pub(super) fn are_provisional(&self) -> bool {
+        self.are_provisional.load(Ordering::Relaxed)
+    }
 }
 
 /// A version, and the one that it has replaced.
@@ -285,7 +302,9 @@ impl Opening {
     /// Returns the result for `entry`, if it needs no check.
     pub(super) fn known_dispute(&self, entry: &Entry, depth: usize) -> Option<Option<Dispute>> {
         let id = self.id_of(entry)?;
-        let is_sound = lock(&self.ledger.reader.sound_versions.0).contains(&id);
+        let reader = &self.ledger.reader;
+        let is_remembered = lock(&reader.sound_versions.0).contains(&id);
+        let is_sound = is_remembered || reader.saved_sums.has_checked(entry);
 
         // The reader's list can start over at any time, but a result must stay for the opening.
         let mut known = lock(&self.verdicts.known);
@@ -309,11 +328,16 @@ impl Opening {
             return;
         }
 
-        let mut sound = lock(&self.ledger.reader.sound_versions.0);
-        if sound.len() >= SOUND_VERSIONS_MAX {
-            sound.clear();
-        }
-        sound.insert(id);
+        self.ledger.reader.sound_versions.add(&[id]);
+    }
+
+    /// Returns the versions that this opening has needed, and that the reader remembers as sound.
+    pub(super) fn sound_versions(&self) -> Vec<VersionId> {
+        let known = lock(&self.verdicts.known);
+        let needed = BTreeSet::from_iter(known.keys().map(|(id, _)| id));
+        let sound = lock(&self.ledger.reader.sound_versions.0);
+        let needed = needed.into_iter().filter(|id| sound.contains(*id));
+        needed.cloned().collect()
     }
 
     fn id_of(&self, entry: &Entry) -> Option<VersionId> {

@@ -44,6 +44,9 @@ impl<'a> FollowedRecords<'a> {
             }
         }
 
+        let histories = &opening.ledger.reader.histories;
+        histories.expect_writes(records.iter().map(|(key, _)| *key));
+
         // This only saves requests. A record that needs one of them reports its failure.
         Box::pin(opening.read_ahead(&records)).await.ok();
         Self { entries, opening }

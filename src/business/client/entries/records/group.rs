@@ -1,135 +1,69 @@
-//! Works out a private total from the history of its records, which is its *group*.
+//! Gives a rule or a formula the values of a private total before and after a write.
 //!
-//! A total that has a record in breach gives no figure, and takes no write but a correction. Other
-//! writes can still reach the ledger, and readers must agree on them. For that purpose, such a
-//! record counts with its last sound version. If it did not count at all, a writer could make room
-//! under a limit by spoiling an invoice that has been paid.
-//!
-//! Invariants:
-//! - A write that relies on a private total fails if one of its records has changed since, because
-//!   the counter is read before the records. Enforced by `list_group`.
-//! - A record that a reader should see, but cannot, never counts as zero. Enforced by `add_up`.
+//! No writer states a sum. Each reader counts the records itself, so a hostile party cannot make it
+//! believe a false one. `catch_up` finds the versions of the total's records, `pass` checks each of
+//! them once, `tally` keeps their running sum, and `saved_sums` hands that to a later process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_engine_client::unstable::lock;
-use consortium_records::Moment;
-use consortium_rulebook::unstable::share_in;
-use consortium_rulebook::{Mismatch, PRIVATE_TOTAL_RECORDS_MAX, PrivateTotal, SpaceTotal};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use consortium_rulebook::{Mismatch, PrivateTotal, SpaceTotal};
 
 use super::breach::INPUT_DEPTH;
-use super::open::{Opening, stored_value};
+use super::catch_up::{TOO_MANY, belongs_to};
+use super::history::{TallyId, VERSIONS_MAX};
+use super::open::Opening;
+use super::pass::{Visit, amount_of};
+use super::rulebooks::FUTURE;
 use super::rules::{Other, Pending, State, Write};
-use super::seen::{CLOSED, Seen, UNCHECKED, loss_of};
-use super::versions::Version;
-use crate::entries::listing::{FETCHES_MAX, PAGE_ITEMS};
-use crate::entries::{Entries, Entry, Error};
+use super::seen::Seen;
+use super::tally::{Amount, Purpose};
+use crate::entries::Error;
 
-/// The most versions of all the records of a group together, which is 64 for each in a full one.
-const VERSIONS_MAX: usize = 16_384;
-
-const MISFIT: &str = "an amount that is missing or does not fit its type, in a record of a total";
-const TOO_MANY: &str = "a private total of more than 256 records or 16384 versions";
-
-/// The value with which each record counts.
-type Values = BTreeMap<Bytes, Seen>;
-
-#[derive(Clone, Copy)]
-enum Unlisted {
-    Closed,
-    TooMany,
-}
-
-/// The history of the records under the prefix of a private total.
-struct Group {
-    /// The versions of each record, oldest first, or what keeps a reader from listing them.
-    records: Result<BTreeMap<Bytes, Vec<Version>>, Unlisted>,
-    /// The time up to which it has been listed.
+/// Which sum of a group is wanted.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Question {
+    tally: TallyId,
     time_us: u64,
-    /// The version of the records' counter, if it was the newest state.
-    counter_version: u64,
-    /// For each depth, held while the versions are checked. Concurrent checks would repeat the
-    /// same requests.
-    checking: [tokio::sync::Mutex<()>; INPUT_DEPTH + 1],
+    purpose: Purpose,
 }
 
-/// The listings of one prefix. The first has the state that was the newest then.
-type Listings = Arc<tokio::sync::Mutex<Vec<Arc<Group>>>>;
+/// The amounts that some writes give to their records.
+#[derive(Clone, Default)]
+struct Changes {
+    amounts: BTreeMap<Bytes, Amount>,
+    /// The records that are known to be new, which spares a request for their earlier amounts.
+    created: BTreeSet<Bytes>,
+}
 
-/// The groups that one opening has listed, by prefix. Several totals share one.
+/// The changes of a block with several writes, and the sum that they leave.
+struct BlockEffect {
+    changes: Changes,
+    after: Amount,
+}
+
+/// A group's counter, the sum before a block, and the depth to which that block is checked.
+type BlockId = (Bytes, Question, Option<usize>);
+
+/// The blocks that one opening has added up, because each of their writes needs all the others.
 #[derive(Default)]
-pub(super) struct Groups(Mutex<BTreeMap<Bytes, Listings>>);
+pub(super) struct BlockEffects(Mutex<BTreeMap<BlockId, Arc<BlockEffect>>>);
 
-/// How a record in dispute counts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// It does not, because the total is to be shown or built on.
-    Use,
-    /// A reader checks a write that was made in spite of the dispute.
-    Check,
-    /// Disputes must not keep each other from being corrected.
-    Correction,
-}
-
-impl Group {
-    /// Returns whether it has all that can be listed for this time.
-    fn serves(&self, time_us: u64) -> bool {
-        self.time_us == time_us || self.time_us > time_us && self.records.is_ok()
-    }
-
-    /// Returns the version that each record had at this time.
-    fn versions_at(&self, time_us: u64) -> impl Iterator<Item = &Version> {
-        let histories = self.records.iter().flat_map(BTreeMap::values);
-        histories.filter_map(move |history| {
-            let count = history.partition_point(|version| version.entry.time_us <= Some(time_us));
-            history[..count].last()
-        })
-    }
-
-    /// Returns the value of `total` if its records have these `values`.
-    fn add_up(&self, total: &PrivateTotal<'_>, values: &Values) -> Seen {
-        match self.records {
-            Err(Unlisted::Closed) => return Seen::Lost(CLOSED),
-            Err(Unlisted::TooMany) => return Seen::Lost(TOO_MANY),
-            Ok(_) if values.len() > PRIVATE_TOTAL_RECORDS_MAX => return Seen::Lost(TOO_MANY),
-            Ok(_) => {}
-        }
-
-        let declared = total.declared;
-        let mut sum = 0;
-        for (key, record) in values {
-            let (json, hidden) = match record {
-                Seen::Value { json, hidden, .. } => (json, hidden),
-                Seen::Absent => continue,
-                Seen::Unknown | Seen::Lost(_) | Seen::Disputed(_) => return record.clone(),
-            };
-            if !belongs_to(total, key, record) {
-                continue;
-            }
-
-            if let Some(reason) = declared.inputs.iter().find_map(|name| hidden.get(name)) {
-                return loss_of(*reason).map_or(Seen::Unknown, Seen::Lost);
-            }
-            let Some(units) = share_in(declared, key, json) else {
-                return Seen::Lost(MISFIT);
-            };
-            sum += units;
-        }
-        Seen::plain(&declared.total.to_value(sum))
+fn value_of_sum(total: &PrivateTotal<'_>, sum: Amount) -> Seen {
+    match sum {
+        Ok(units) => Seen::plain(&total.declared.total.to_value(units)),
+        Err(gap) => gap,
     }
 }
 
-/// Returns whether `record` refers to the record that has `total`. Another group's keys can have
-/// the same prefix.
-fn belongs_to(total: &PrivateTotal<'_>, key: &[u8], record: &Seen) -> bool {
-    let counter = total.declared.counter();
-    let found = record
-        .json()
-        .and_then(|json| counter.contribution(key, json));
-    found.is_some_and(|(group, _)| group == total.group)
+fn both(gap: Seen) -> Other {
+    Other {
+        before: gap.clone(),
+        after: gap,
+        guard: None,
+    }
 }
 
 /// Returns whether `write` is one of the record that has `total`.
@@ -141,8 +75,8 @@ fn has_total(write: &Write<'_>, total: &PrivateTotal<'_>) -> bool {
     })
 }
 
-/// Returns the error for `changes` that would give `total` more records than anybody could check.
-fn no_room(total: &PrivateTotal<'_>, changes: &Values) -> Error {
+/// Returns the error for `changes` that would give `total` more versions than anybody could check.
+fn no_room(total: &PrivateTotal<'_>, changes: &Changes) -> Error {
     let SpaceTotal {
         name,
         source,
@@ -150,11 +84,11 @@ fn no_room(total: &PrivateTotal<'_>, changes: &Values) -> Error {
         ..
     } = total.declared;
     let message = format!(
-        "one {reference} can have at most {PRIVATE_TOTAL_RECORDS_MAX} records in {source}, with \
-         {VERSIONS_MAX} versions in all, because each reader decrypts them for the private total \
-         {name}. Continue with a new {reference}"
+        "the records of one {reference} in {source} can have at most {VERSIONS_MAX} versions, \
+         because each reader decrypts them for the private total {name}. Continue with a new \
+         {reference}"
     );
-    let key = changes.keys().find(|key| key.starts_with(&total.prefix));
+    let key = changes.amounts.keys().next();
     let mismatch = Mismatch::new(Some(reference.clone()), message);
     Error::record(key.unwrap_or(&total.prefix), mismatch)
 }
@@ -167,29 +101,45 @@ impl Opening {
         total: &PrivateTotal<'_>,
         pending: &Pending<'_>,
     ) -> Result<Other, Error> {
-        let group = self.group_of(total, None).await?;
-        let purpose = if pending.is_correction {
-            Purpose::Correction
-        } else {
-            Purpose::Use
+        let counter = self.present(total).await?;
+        let mut question = Question {
+            tally: self.tally_id(total, Some(INPUT_DEPTH)),
+            time_us: counter.time_us,
+            purpose: Purpose::Use,
         };
-        let counted = self.counted(total, &group, u64::MAX, Some(INPUT_DEPTH), purpose);
-        let mut values = counted.await?;
-        let before = group.add_up(total, &values);
-
-        let mut changes = pending.changes.clone();
-        changes.retain(|key, _| key.starts_with(&total.prefix));
-        values.extend(changes);
-        let is_full = matches!(group.records, Err(Unlisted::TooMany))
-            || values.len() > PRIVATE_TOTAL_RECORDS_MAX;
-        if is_full && !pending.changes.is_empty() {
-            return Err(no_room(total, &pending.changes));
+        if pending.is_correction {
+            question.purpose = Purpose::Correction;
         }
 
+        let mut changes = Changes::default();
+        for (key, record) in pending.changes.range(total.prefix.clone()..) {
+            if !key.starts_with(&total.prefix) {
+                break;
+            }
+            let amount = amount_of(total, key, record);
+            changes.amounts.insert(key.clone(), amount);
+            if self.supplied(key).and_then(|entry| entry.version) == Some(0) {
+                changes.created.insert(key.clone());
+            }
+        }
+
+        let is_full = match self.visit(total, counter.time_us, false).await? {
+            Ok(visit) => {
+                let versions = lock(&visit.history).count(counter.time_us);
+                versions + changes.amounts.len() > VERSIONS_MAX
+            }
+            Err(reason) => reason == TOO_MANY,
+        };
+        if is_full && !pending.changes.is_empty() {
+            return Err(no_room(total, &changes));
+        }
+
+        let before = self.sum(total, &question, &Changes::default()).await?;
+        let after = self.sum(total, &question, &changes).await?;
         Ok(Other {
-            before,
-            after: group.add_up(total, &values),
-            guard: Some((total.counter_key.clone(), group.counter_version)),
+            before: value_of_sum(total, before),
+            after: value_of_sum(total, after),
+            guard: Some((total.counter_key.clone(), counter.version)),
         })
     }
 
@@ -202,230 +152,161 @@ impl Opening {
         write: &Write<'_>,
         depth: usize,
     ) -> Result<Other, Error> {
-        let group = self.group_of(total, Some(write.time_us)).await?;
-        let purpose = if matches!(write.state, State::Correction { .. }) {
-            Purpose::Correction
-        } else {
-            Purpose::Check
-        };
-
         // The earlier records of its own group cannot lead back to the write, so they are checked
         // as thoroughly as it is, and all readers count the same ones.
-        let is_own = write.key.starts_with(&total.prefix);
+        let is_own = belongs_to(total, write.key, write.new.json());
         let lower = depth.checked_sub(1);
-        let earlier_depth = if is_own { Some(depth) } else { lower };
-        let earlier_us = write.time_us.saturating_sub(1);
-        let counted = self.counted(total, &group, earlier_us, earlier_depth, purpose);
-        let mut values = counted.await?;
-        let before = group.add_up(total, &values);
+        let mut earlier = Question {
+            tally: self.tally_id(total, if is_own { Some(depth) } else { lower }),
+            time_us: write.time_us.saturating_sub(1),
+            purpose: Purpose::Check,
+        };
+        if matches!(write.state, State::Correction { .. }) {
+            earlier.purpose = Purpose::Correction;
+        }
+
+        // An entry without a time cannot be placed in the history.
+        if write.time_us == FUTURE.0 {
+            return Ok(both(Seen::Lost("the time of its write")));
+        }
+        let before = self.sum(total, &earlier, &Changes::default()).await?;
 
         // Nothing could refer to a new record yet, so a later closing must not put it in doubt. The
         // records that came with it repeat its limits.
-        if matches!(before, Seen::Lost(_)) && *write.old == Seen::Absent && has_total(write, total)
-        {
-            return Ok(Other {
-                before: Seen::Unknown,
-                after: Seen::Unknown,
-                guard: None,
-            });
+        let is_lost = matches!(before, Err(Seen::Lost(_)));
+        if is_lost && *write.old == Seen::Absent && has_total(write, total) {
+            return Ok(both(Seen::Unknown));
         }
 
-        for version in group.versions_at(write.time_us) {
-            let Entry { key, time_us, .. } = &version.entry;
-            if *time_us == Some(write.time_us) && key != write.key {
-                let is_member = belongs_to(total, key, &version.seen);
-                let depth = if is_member { lower } else { None };
-                values.insert(key.clone(), self.value_of(version, depth).await?);
-            }
-        }
-        if is_own {
-            values.insert(write.key.clone(), write.new.clone());
-        }
-
+        let after = self.sum_after(total, write, &earlier, lower).await?;
         Ok(Other {
-            before,
-            after: group.add_up(total, &values),
+            before: value_of_sum(total, before),
+            after: value_of_sum(total, after),
             guard: None,
         })
     }
 
-    /// Returns the values with which the records count at this time. Without a `depth`, they are
-    /// not checked.
-    async fn counted(
+    /// Returns the `earlier` sum with `write`, and with the other writes of its block, which are
+    /// checked to this `depth`.
+    async fn sum_after(
         &self,
         total: &PrivateTotal<'_>,
-        group: &Group,
-        time_us: u64,
+        write: &Write<'_>,
+        earlier: &Question,
         depth: Option<usize>,
-        purpose: Purpose,
-    ) -> Result<Values, Error> {
-        let mut values = Values::new();
-        for version in group.versions_at(time_us) {
-            let key = &version.entry.key;
-            let mut dispute = None;
-            if let Some(depth) = depth
-                && is_checked_for(total, version)
-            {
-                if self.known_dispute(&version.entry, depth).is_none() {
-                    self.check_in_order(total, group, time_us, depth).await?;
-                }
-                dispute = self.dispute_of(version, depth).await?;
+    ) -> Result<Amount, Error> {
+        let visit = match self.visit(total, write.time_us, false).await? {
+            Ok(visit) => visit,
+            Err(reason) => return Ok(Err(Seen::Lost(reason))),
+        };
+        let effect = self.block_effect(total, &visit, write, earlier, depth);
+        let effect = effect.await?;
+
+        let own = amount_of(total, write.key, write.new);
+        let listed = effect.changes.amounts.get(write.key);
+        if !write.key.starts_with(&total.prefix) || listed == Some(&own) {
+            return Ok(effect.after.clone());
+        }
+
+        // The write itself counts as it is, because its verdict is the one in question.
+        let mut changes = effect.changes.clone();
+        changes.amounts.insert(write.key.clone(), own);
+        self.sum(total, earlier, &changes).await
+    }
+
+    async fn block_effect(
+        &self,
+        total: &PrivateTotal<'_>,
+        visit: &Visit,
+        write: &Write<'_>,
+        earlier: &Question,
+        depth: Option<usize>,
+    ) -> Result<Arc<BlockEffect>, Error> {
+        let id = (total.counter_key.clone(), earlier.clone(), depth);
+        let known = lock(&self.block_effects.0).get(&id).cloned();
+        if let Some(effect) = known {
+            return Ok(effect);
+        }
+
+        let writes = {
+            let history = lock(&visit.history);
+            history.writes(history.position(earlier.time_us)..history.position(write.time_us))
+        };
+
+        let mut changes = Changes::default();
+        let is_alone = writes.iter().all(|entry| entry.key == write.key);
+        for entry in writes {
+            let key = entry.key.clone();
+            if entry.version == Some(1) {
+                changes.created.insert(key.clone());
             }
 
-            let value = match (dispute, purpose) {
-                (None, _) => version.seen.clone(),
-                (Some(dispute), Purpose::Correction) if dispute.breach.is_unchecked => {
-                    version.seen.clone()
-                }
-                (Some(dispute), _) if dispute.breach.is_unchecked => Seen::Lost(UNCHECKED),
-                (Some(_), Purpose::Use) => Seen::Disputed(key.clone()),
-                (Some(dispute), Purpose::Check | Purpose::Correction) => dispute.last_sound,
-            };
-            values.insert(key.clone(), value);
+            let mut record = write.new.clone();
+            if !is_alone {
+                let version = self.open_version(Arc::unwrap_or_clone(entry)).await?;
+                let is_member = belongs_to(total, &key, version.seen.json());
+                let depth = if is_member { depth } else { None };
+                record = self.value_of(&version, depth).await?;
+            }
+            let amount = amount_of(total, &key, &record);
+            changes.amounts.insert(key, amount);
         }
-        Ok(values)
+
+        let after = self.sum(total, earlier, &changes).await?;
+        let effect = Arc::new(BlockEffect { changes, after });
+        if !is_alone {
+            lock(&self.block_effects.0).insert(id, Arc::clone(&effect));
+        }
+        Ok(effect)
     }
 
-    /// Checks all versions up to this time, oldest first. Each then finds the results for the
-    /// earlier ones, so that the checks do not nest, however long the history is.
-    async fn check_in_order(
-        &self,
-        total: &PrivateTotal<'_>,
-        group: &Group,
-        time_us: u64,
-        depth: usize,
-    ) -> Result<(), Error> {
-        let _alone = group.checking[depth].lock().await;
-
-        let histories = group.records.iter().flat_map(BTreeMap::values);
-        let mut versions = Vec::from_iter(histories.flatten());
-        versions.retain(|version| {
-            version.entry.time_us <= Some(time_us) && is_checked_for(total, version)
-        });
-        versions.sort_by_key(|version| version.entry.time_us);
-
-        for version in versions {
-            self.dispute_of(version, depth).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns a listing for this time, or else the first one of the newest state.
-    async fn group_of(
-        &self,
-        total: &PrivateTotal<'_>,
-        time_us: Option<u64>,
-    ) -> Result<Arc<Group>, Error> {
-        let listings = Arc::clone(
-            lock(&self.groups.0)
-                .entry(total.prefix.clone())
-                .or_default(),
-        );
-        let mut listings = listings.lock().await;
-        if listings.is_empty() {
-            listings.push(Arc::new(self.list_group(total, None).await?));
-        }
-
-        let Some(time_us) = time_us else {
-            return Ok(Arc::clone(&listings[0]));
-        };
-        if let Some(group) = listings.iter().find(|group| group.serves(time_us)) {
-            return Ok(Arc::clone(group));
-        }
-
-        // The write is newer than the first listing, or the group has grown too large after it.
-        let group = Arc::new(self.list_group(total, Some(time_us)).await?);
-        listings.push(Arc::clone(&group));
-        Ok(group)
-    }
-
+    /// Answers `question`, with the amounts in `changes` in place of their records' own.
     #[crate::compiled_once]
-    async fn list_group(
+    async fn sum(
         &self,
         total: &PrivateTotal<'_>,
-        time_us: Option<u64>,
-    ) -> Result<Group, Error> {
-        let mut group = Group {
-            records: Err(Unlisted::Closed),
-            time_us: time_us.unwrap_or(0),
-            counter_version: 0,
-            checking: Default::default(),
-        };
-        if time_us.is_none() {
-            (_, group.counter_version) = self.kept_total(&total.counter_key).await?;
-        }
-
-        let entries = Entries {
-            at: time_us.map(Moment::Time),
-            ..self.ledger.clone()
-        };
-        match list_versions(&entries, &total.prefix).await {
-            Ok(Some((stored, listed_us))) => {
-                group.time_us = time_us.unwrap_or(listed_us);
-                group.records = Ok(self.open_histories(stored).await?);
+        question: &Question,
+        changes: &Changes,
+    ) -> Result<Amount, Error> {
+        for needs_start in [false, true] {
+            let visit = match self.visit(total, question.time_us, needs_start).await? {
+                Ok(visit) => visit,
+                Err(reason) => return Ok(Err(Seen::Lost(reason))),
+            };
+            if let Some(sum) = self.sum_in(total, &visit, question, changes).await? {
+                return Ok(sum);
             }
-            Ok(None) => group.records = Err(Unlisted::TooMany),
-            Err(error) if error.claims_closed() => {}
-            Err(error) => return Err(error),
         }
-        Ok(group)
+        unreachable!("a history without a base answers every question")
     }
 
-    /// Opens the `stored` versions, in which those of each key come newest first.
-    async fn open_histories(
+    /// Like [`Opening::sum`], but returns `None` if it needs the versions before the base.
+    async fn sum_in(
         &self,
-        stored: Vec<Entry>,
-    ) -> Result<BTreeMap<Bytes, Vec<Version>>, Error> {
-        for page in stored.chunks(PAGE_ITEMS.into()) {
-            let mut values = Vec::new();
-            for entry in page {
-                self.versions.supply(entry);
-                values.extend(stored_value(entry).map(|value| (&entry.key, value)));
-            }
-            self.read_ahead(&values).await?;
-        }
-
-        let mut openings = Vec::new();
-        for entry in stored.into_iter().rev() {
-            openings.push(self.open_version(entry));
-        }
-        let opened = stream::iter(openings).buffered(FETCHES_MAX);
-        let opened: Vec<Version> = opened.try_collect().await?;
-
-        let mut records: BTreeMap<Bytes, Vec<Version>> = BTreeMap::new();
-        for version in opened {
-            let key = version.entry.key.clone();
-            records.entry(key).or_default().push(version);
-        }
-        Ok(records)
-    }
-}
-
-/// Returns whether a dispute about `version` concerns `total`.
-fn is_checked_for(total: &PrivateTotal<'_>, version: &Version) -> bool {
-    version.record.is_some()
-        && version.entry.version.is_some()
-        && belongs_to(total, &version.entry.key, &version.seen)
-}
-
-/// Returns the stored versions under `prefix` and their state's time, unless they are too many.
-async fn list_versions(
-    entries: &Entries,
-    prefix: &Bytes,
-) -> Result<Option<(Vec<Entry>, u64)>, Error> {
-    let mut listing = entries.histories(prefix).await?;
-    let listed_us = listing.page().time_us;
-
-    let mut versions: Vec<Entry> = Vec::new();
-    let mut records_count = 0;
-    while let Some(entry) = listing.next().await? {
-        if versions.last().is_none_or(|last| last.key != entry.key) {
-            records_count += 1;
-        }
-        if records_count > PRIVATE_TOTAL_RECORDS_MAX || versions.len() == VERSIONS_MAX {
+        total: &PrivateTotal<'_>,
+        visit: &Visit,
+        question: &Question,
+        changes: &Changes,
+    ) -> Result<Option<Amount>, Error> {
+        let time_us = question.time_us;
+        let Some(tally) = self.tally(total, visit, &question.tally, time_us).await? else {
             return Ok(None);
+        };
+
+        let mut inherited = 0;
+        if let Some(base) = &visit.base {
+            for key in changes.amounts.keys() {
+                if changes.created.contains(key) || lock(&tally).has(key, time_us) {
+                    continue;
+                }
+                let Some(units) = self.share_in_base(total, base, key).await? else {
+                    return Ok(None);
+                };
+                inherited += units;
+            }
         }
-        versions.push(entry);
+
+        let sum = lock(&tally).sum(time_us, question.purpose, &changes.amounts);
+        Ok(Some(sum.map(|units| units - inherited)))
     }
-    Ok(Some((versions, listed_us)))
 }

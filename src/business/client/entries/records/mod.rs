@@ -8,6 +8,7 @@
 
 mod agreements;
 mod breach;
+mod catch_up;
 mod checkers;
 mod correction;
 mod derived;
@@ -15,11 +16,13 @@ mod erasure;
 mod facts;
 pub(crate) mod followed;
 mod group;
+mod history;
 mod inputs;
 mod moved;
 mod numbers;
 pub(super) mod object;
 pub(super) mod open;
+mod pass;
 mod pending;
 mod plan;
 pub(crate) mod preview;
@@ -28,8 +31,11 @@ mod read_ahead;
 mod request;
 mod rulebooks;
 mod rules;
+mod saved_sums;
 mod seen;
 mod split;
+mod tally;
+mod together;
 mod totals;
 mod types;
 mod versions;
@@ -42,9 +48,11 @@ use consortium_records::{PARTS_FIELD, references_in};
 
 pub(super) use self::breach::SoundVersions;
 pub use self::erasure::ErasableParts;
+pub(super) use self::history::Histories;
 pub(super) use self::open::Depth;
 pub(super) use self::read_ahead::PlannedSpaces;
 pub(super) use self::rulebooks::Rulebooks;
+pub(super) use self::saved_sums::SavedSums;
 use crate::confidential::is_private;
 
 /// Returns whether the stored `value` of `key` has the form of a record with parts. Only the

@@ -14,20 +14,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_engine_client::unstable::lock;
-use consortium_records::{
-    FieldSpace, LIMIT_MAX, PARTS_FIELD, PartReference, Query, Range, references_in,
-};
+use consortium_records::{FieldSpace, PARTS_FIELD, PartReference, references_in};
 use consortium_rulebook::{Group, Rulebook, Space};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
 use super::breach::Verdicts;
-use super::group::Groups;
+use super::catch_up::Groups;
+use super::group::BlockEffects;
 use super::may_have_parts;
 use super::object::Object;
 use super::rulebooks::{Block, FUTURE};
 use super::seen::Seen;
+use super::together::LISTED_KEYS_MIN;
 use super::versions::Versions;
 use crate::Api;
 use crate::confidential::ConfidentialError;
@@ -35,8 +35,6 @@ use crate::entries::listing::FETCHES_MAX;
 use crate::entries::reader::Fetching;
 use crate::entries::{Content, Entries, Entry, Error, Hidden, HiddenField, Unreadable};
 
-/// The number of a page's parts in one field space from which they are listed with one request.
-const LISTED_PARTS_MIN: usize = 4;
 /// How long a key counts as having no name after the members have given none.
 const UNNAMED_FOR: Duration = Duration::from_secs(30);
 
@@ -135,6 +133,7 @@ pub(super) struct Opening {
     /// For each of those parts, the stored record that was written with it.
     pub(super) carriers: BTreeMap<Bytes, Bytes>,
     pub(super) groups: Groups,
+    pub(super) block_effects: BlockEffects,
     pub(super) versions: Versions,
     pub(super) verdicts: Verdicts,
     finds_erasures: bool,
@@ -155,6 +154,7 @@ impl Opening {
             carried: BTreeMap::new(),
             carriers: BTreeMap::new(),
             groups: Groups::default(),
+            block_effects: BlockEffects::default(),
             versions: Versions::default(),
             verdicts: Verdicts::default(),
             finds_erasures: false,
@@ -362,7 +362,7 @@ impl Opening {
     }
 
     /// Returns why the parts of `space` need not even be requested, if that is so.
-    async fn reason_not_to_read(&self, space: &FieldSpace) -> Option<Hidden> {
+    pub(super) async fn reason_not_to_read(&self, space: &FieldSpace) -> Option<Hidden> {
         if self.ledger.reader.secret.is_none() {
             return Some(Hidden::NotParty);
         }
@@ -400,7 +400,7 @@ impl Opening {
         space: FieldSpace,
         mut keys: BTreeSet<Bytes>,
     ) -> Result<(), Error> {
-        if keys.len() < LISTED_PARTS_MIN || self.reason_not_to_read(&space).await.is_some() {
+        if keys.len() < LISTED_KEYS_MIN || self.reason_not_to_read(&space).await.is_some() {
             return Ok(());
         }
 
@@ -410,40 +410,10 @@ impl Opening {
             self.entry_of(key).await?;
         }
 
-        keys.retain(|key| !self.carried.contains_key(key));
-        if keys.len() >= LISTED_PARTS_MIN {
-            self.list_parts(&space, &keys).await?;
+        keys.retain(|key| !self.carried.contains_key(key) && !lock(&self.known).contains_key(key));
+        for (part, _) in self.list_together(space.prefix(), keys).await? {
+            self.supply(part);
         }
-        Ok(())
-    }
-
-    async fn list_parts(&self, space: &FieldSpace, keys: &BTreeSet<Bytes>) -> Result<(), Error> {
-        // The parts of earlier versions lie between the wanted ones.
-        let limit = u16::try_from(2 * keys.len()).unwrap_or(LIMIT_MAX);
-        let range = Range {
-            prefix: space.prefix(),
-            from: keys.first().cloned().unwrap_or_default(),
-            limit: limit.min(LIMIT_MAX),
-        };
-
-        let reader = &self.ledger.reader;
-        let page = match reader.origin().page(Query::List(range, None)).await {
-            Err(error) if error.claims_closed() => return Ok(()),
-            page => page?,
-        };
-
-        let mut opening = Vec::new();
-        for item in page
-            .answer
-            .entries
-            .iter()
-            .filter(|item| keys.contains(&item.key))
-        {
-            opening.push(reader.open_version(item, page.height, self.ledger.fetching));
-        }
-        let opened = stream::iter(opening).buffered(FETCHES_MAX);
-        let parts: Vec<Entry> = opened.try_collect().await?;
-        parts.into_iter().for_each(|part| self.supply(part));
         Ok(())
     }
 
@@ -505,11 +475,14 @@ impl Entries {
 
             let opening = Opening::new(self);
             let mut stored = Vec::with_capacity(records.len());
+            let mut listed: Vec<&Entry> = Vec::with_capacity(records.len());
             for entry in &records {
                 opening.versions.supply(entry);
+                listed.push(entry);
                 stored.extend(stored_value(entry).map(|value| (&entry.key, value)));
             }
             opening.read_ahead(&stored).await?;
+            opening.read_inputs_ahead(&listed).await;
 
             // The check of a version builds on that of the one before it, which a history has next.
             let opening = &opening;

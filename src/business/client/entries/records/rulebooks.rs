@@ -313,7 +313,13 @@ impl Entries {
             from: None,
             limit: LIMIT_MAX,
         };
-        let first = self.page_of(origin, query).await?;
+
+        // Writes rely on this list too, so it must be current.
+        let current = Self {
+            state: None,
+            ..self.clone()
+        };
+        let first = current.page_of(origin, query).await?;
         let time_us = first.time_us;
 
         let mut blocks = Adoptions::new();

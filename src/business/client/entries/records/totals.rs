@@ -2,49 +2,14 @@
 //! one from all its records (`group`).
 
 use bytes::Bytes;
-use consortium_records::Query;
 use consortium_records::unstable::{ZERO_TOTAL, incomplete_key_of};
-use consortium_rulebook::PrivateTotal;
-use futures_util::future::BoxFuture;
 
 use super::object::Object;
-use super::open::{Opening, block_of, read_boxed};
+use super::open::{Opening, read_boxed};
 use super::rules::Pending;
-use crate::confidential::record_proof::{VERSIONS_MAX, has_counter};
 use crate::entries::{Entries, Error};
 
 impl Opening {
-    /// Returns whether the ledger still has a version for each write that it has counted for
-    /// `total`. It counts a removal too.
-    pub(super) fn has_all_writes<'a>(
-        &'a self,
-        total: &'a PrivateTotal<'a>,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
-        Box::pin(async move {
-            let counter = total.declared.counter();
-            let counted = read_boxed(&self.ledger, total.counter_key.clone()).await?;
-            let count = counted.value()?.and_then(|json| counter.from_value(json));
-            let mut missing = count.unwrap_or(0);
-
-            let source = self.ledger.source_of(&total.prefix).await?;
-            let query = Query::histories(total.prefix.clone(), None);
-            let mut listing = source.listing(query).await?;
-            for _ in 0..VERSIONS_MAX {
-                let Some(version) = listing.next().await? else {
-                    break;
-                };
-                if version.time_us <= counted.time_us
-                    && let Some(block) = block_of(&version)
-                    && let Some(book) = self.governing(&version.key, block).await?
-                    && has_counter(&book, &counter)
-                {
-                    missing -= 1;
-                }
-            }
-            Ok(missing <= 0)
-        })
-    }
-
     /// Returns the value of a total that the members keep, unless they are still counting it.
     pub(super) async fn complete_total(&self, key: &Bytes) -> Result<Option<Bytes>, Error> {
         // The mark is read first, because the count could end between the two reads.

@@ -90,6 +90,17 @@ impl Versions {
         }
     }
 
+    /// Adds a stored version that its key still had at this time.
+    pub(super) fn supply_until(&self, entry: &Entry, until_us: u64) {
+        let mut by_time = lock(&self.by_time);
+        let known = by_time.entry(entry.key.clone()).or_default();
+        known.push((entry.clone(), until_us));
+    }
+
+    pub(super) fn has_read(&self, key: &Bytes) -> bool {
+        lock(&self.by_time).contains_key(key)
+    }
+
     fn numbered(&self, key: &Bytes, number: u64) -> Option<Entry> {
         lock(&self.by_number).get(&(key.clone(), number)).cloned()
     }
@@ -164,9 +175,7 @@ impl Opening {
             }
 
             let entry = self.read_stored(key, Some(asked_us)).await?;
-            let mut by_time = lock(&self.versions.by_time);
-            let known = by_time.entry(key.clone()).or_default();
-            known.push((entry.clone(), asked_us));
+            self.versions.supply_until(&entry, asked_us);
             if asked_us == time_us {
                 return Ok(entry);
             }

@@ -208,6 +208,7 @@ impl Entries {
         )?;
 
         let opening = self.new_opening();
+        opening.load_sums(&book);
         if let Some(known) = &self.facts {
             for key in request.records(terms) {
                 if let Some(record) = known.records.get(&key) {
@@ -253,6 +254,7 @@ impl Entries {
         opening
             .check_pending(&mut pending, effects, &plan.transaction, &signers)
             .await?;
+        opening.save_sums(&pending).await;
         plan.add_guards(pending.guards());
         Ok(plan)
     }

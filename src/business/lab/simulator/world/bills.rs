@@ -340,6 +340,10 @@ impl World {
             if totals.len() != 3 + usize::from(self.model.rulebook.has_counts) {
                 faults.push(format!("the order has the totals {totals:?}"));
             }
+
+            // That reader keeps running sums, while a new one checks every bill again.
+            let recounted = self.new_reader(Company::Bob)?.totals(ORDER).await?;
+            totals.extend(recounted.into_iter().filter(|(name, _)| name == "costs"));
             for (name, figure) in totals {
                 if figure.is_some() || name != "costs" || !may_be_unreadable {
                     faults.extend(self.model.bills.judge_total(&name, figure.as_deref()));
@@ -378,6 +382,11 @@ impl World {
 
     pub(super) fn new_client(&self, company: Company) -> Result<Entries> {
         self.ledger.client(Keystore::at(home(company)), APP)
+    }
+
+    /// Returns a reader with the company's identity key that has checked nothing yet.
+    pub(super) fn new_reader(&self, company: Company) -> Result<Entries> {
+        Ok(self.observer.readers[&company].read_as(self.ledger.identity(company)?))
     }
 
     pub(super) fn report_bills(&mut self, symptom: Symptom, detail: &str) {

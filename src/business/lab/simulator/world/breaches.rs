@@ -122,11 +122,14 @@ impl World {
             self.report_invoice(Symptom::WrongAnswer, &invoice, "a list lacks it");
         }
 
-        let totals = reader.totals(format!("accounts/{seller}")).await?;
+        // A running sum must follow each breach and correction, as a recount does.
         let expected = sums.amount.map(|amount| amount.to_string());
-        if totals != [("owed".to_owned(), expected)] {
-            let detail = format!("{seller} is owed {totals:?} instead of {:?}", sums.amount);
-            self.report_invoices(Symptom::WrongFigure, &detail);
+        for reader in [reader.clone(), self.new_reader(BUYER)?] {
+            let totals = reader.totals(format!("accounts/{seller}")).await?;
+            if totals != [("owed".to_owned(), expected.clone())] {
+                let detail = format!("{seller} is owed {totals:?} instead of {:?}", sums.amount);
+                self.report_invoices(Symptom::WrongFigure, &detail);
+            }
         }
 
         let export = self.ledger.export(BUYER, &prefix).await?;

@@ -18,7 +18,7 @@ impl World {
         };
 
         // A closing is no excuse while a member serves the book, so that a reader gets the total.
-        let totals = self.observer.readers[&company].totals(ORDER).await?;
+        let totals = self.new_reader(company)?.totals(ORDER).await?;
         let may_be_lost = self.model.has_happened(ORDER, Fact::DataRemoved)
             || totals.into_iter().any(|(_, figure)| figure.is_none());
         self.check_disclosure(company, &key, may_be_lost).await

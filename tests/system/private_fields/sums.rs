@@ -1,0 +1,174 @@
+//! Counts the requests that private totals take, and checks that their running sums stay right.
+
+use std::ops::RangeInclusive;
+
+use consortium::application::records::Transaction;
+use serde_json::{Value, json};
+
+use super::breaches::{RULEBOOK, billed, spoil, write};
+use super::companies::{Companies, Company, assert_refused};
+
+const CERTIFICATES: &str = r#"
+edition = 2
+members = ["alice", "bob", "carol"]
+
+[spaces.orders]
+owner = "alice"
+mode = "once"
+fields.cap = { type = "integer", readers = ["alice", "bob"] }
+totals.certified = { sum = "certificates.increase" }
+rules.capped = "certified <= cap"
+
+[spaces.applications]
+owner = "alice"
+writers = ["bob"]
+mode = "once"
+fields.gross = { type = "integer", readers = ["alice", "bob"] }
+
+[spaces.certificates]
+owner = "alice"
+key = "{order}/{application}"
+mode = "once"
+fields.order.refers_to = "orders"
+fields.application.refers_to = "applications"
+fields.increase = { type = "integer", computed = "application.gross - order.certified" }
+"#;
+
+const MONTHS: usize = 12;
+/// A listing of this many bills, and one of their parts, take three pages each.
+const LARGE: usize = 600;
+const BILLS_PER_TRANSACTION: usize = 50;
+
+/// Returns the number of requests that the members answer during `work`.
+async fn cost(ledger: &Companies, work: impl Future<Output = ()>) -> usize {
+    let before = ledger.requests().await;
+    work.await;
+    // The three requests for the metrics count too.
+    ledger.requests().await - before - 3
+}
+
+#[tokio::test]
+async fn twelve_certificates_are_listed_with_twenty_requests() {
+    let ledger = Companies::with_rulebook(CERTIFICATES);
+    let [alice, bob] = ["alice", "bob"].map(|name| ledger.identity(name));
+    write(&alice, "orders/A", json!({"cap": 5000})).await;
+
+    let mut applications = Transaction::default();
+    for month in 1..=MONTHS {
+        let application = json!({"gross": 100 * month}).to_string();
+        applications = applications.put(format!("applications/{month}"), application);
+    }
+    let written = bob.entries.transact(applications).await;
+    written.expect("the applications");
+    for month in 1..=MONTHS {
+        let certificate = json!({"order": "A", "application": month.to_string()});
+        write(&alice, &format!("certificates/A/{month}"), certificate).await;
+    }
+
+    let reader = ledger.identity("bob").entries;
+    let mut increases = Vec::new();
+    let requests = cost(&ledger, async {
+        let mut listing = reader.list("certificates/").await.expect("a listing");
+        while let Some(entry) = listing.next().await.expect("an entry") {
+            let record: Value = entry.json().expect("JSON").expect("a record");
+            increases.push(record["increase"].as_i64());
+        }
+    });
+    let requests = requests.await;
+    assert_eq!(increases, [Some(100); MONTHS]);
+    assert!(requests <= 20, "{requests}");
+}
+
+fn bill(order: &str, number: usize, net: i64) -> Value {
+    json!({"order": order, "number": number, "net": net})
+}
+
+async fn write_bill(company: &Company, order: &str, number: usize, net: i64) {
+    let key = format!("bills/{order}/{number}");
+    write(company, &key, bill(order, number, net)).await;
+}
+
+/// Writes an order with `count` bills of 1 each.
+async fn fill(company: &Company, order: &str, count: usize) {
+    let key = format!("orders/{order}");
+    write(company, &key, json!({"buyer": "bob", "cap": 1000})).await;
+
+    for numbers in Vec::from_iter(1..=count).chunks(BILLS_PER_TRANSACTION) {
+        let mut bills = Transaction::default();
+        for &number in numbers {
+            let record = bill(order, number, 1).to_string();
+            bills = bills.put(format!("bills/{order}/{number}"), record);
+        }
+        company.entries.transact(bills).await.expect("bills");
+    }
+}
+
+/// Returns the fewest requests with which a bill of alice is written, because a write sometimes
+/// asks again for its result or for its readers. Without a `running` client, each has a new one.
+async fn cost_of_bill(
+    ledger: &Companies,
+    running: Option<&Company>,
+    order: &str,
+    numbers: RangeInclusive<usize>,
+) -> usize {
+    let mut fewest = usize::MAX;
+    for number in numbers {
+        let new = ledger.identity("alice");
+        let written = write_bill(running.unwrap_or(&new), order, number, 1);
+        fewest = fewest.min(cost(ledger, written).await);
+    }
+    fewest
+}
+
+#[tokio::test]
+async fn a_write_costs_the_same_however_many_records_its_total_has() {
+    let ledger = Companies::with_rulebook(RULEBOOK);
+    let [alice, bob] = ["alice", "bob"].map(|name| ledger.identity(name));
+    fill(&alice, "S", 10).await;
+    fill(&alice, "L", LARGE).await;
+
+    for (running, first) in [(Some(&alice), 1), (None, 4)] {
+        let small = cost_of_bill(&ledger, running, "S", 10 + first..=12 + first).await;
+        let numbers = LARGE + first..=LARGE + first + 2;
+        let large = cost_of_bill(&ledger, running, "L", numbers).await;
+        assert!(large <= small + 1, "{large} instead of {small}");
+    }
+
+    another_order_adds_nothing_to_a_total(&alice).await;
+    a_saved_sum_follows_later_writes(&ledger, &alice, &bob).await;
+}
+
+/// The bills of the order `S/1` have the prefix of those of `S`.
+async fn another_order_adds_nothing_to_a_total(alice: &Company) {
+    fill(alice, "S/1", 3).await;
+    write_bill(alice, "S", 17, 984).await;
+    assert_eq!(billed(alice, "orders/S").await.as_deref(), Some("1000"));
+    assert_eq!(billed(alice, "orders/S/1").await.as_deref(), Some("3"));
+}
+
+/// Each new client of bob starts from the sum that the one before it has saved.
+async fn a_saved_sum_follows_later_writes(ledger: &Companies, alice: &Company, bob: &Company) {
+    let refuses = async |net: i64, why: &str| {
+        let restarted = ledger.identity("bob").entries;
+        let record = bill("L", 700, net);
+        assert_refused(restarted.write_json("bills/L/700", &record).await, why);
+    };
+
+    // The 606 bills so far have 1 each, and the cap is 1000.
+    write_bill(bob, "L", 607, 4).await;
+    write_bill(alice, "L", 7, 91).await;
+    refuses(301, "capped").await;
+    write_bill(&ledger.identity("bob"), "L", 8, 101).await;
+    refuses(201, "capped").await;
+
+    spoil(alice, "bills/L/9", json!({}), json!({"net": 5000})).await;
+    refuses(1, "'bills/L/9' that is in breach").await;
+    assert_eq!(billed(bob, "orders/L").await, None);
+
+    write_bill(&ledger.identity("bob"), "L", 9, 51).await;
+    refuses(151, "capped").await;
+    write_bill(&ledger.identity("bob"), "L", 700, 150).await;
+    for reader in [alice, bob, &ledger.identity("alice")] {
+        assert_eq!(billed(reader, "orders/L").await.as_deref(), Some("1000"));
+    }
+}
