@@ -202,6 +202,22 @@ pub(crate) async fn hand_over(
     Ok(())
 }
 
+/// Signs the grants of the clients of `company` again with its new `identity`. A member does that
+/// by itself, but a partner has no process that could.
+pub(crate) async fn sign_again(
+    ledger: &Ledger,
+    identity: &SecretKey,
+    company: &str,
+) -> Result<(), Error> {
+    let prefix = format!("{company}/");
+    let is_own =
+        |client: &DirectoryClient| client.name.starts_with(&prefix) && client.may.is_some();
+    for client in confirmed(ledger, is_own).await?.clients {
+        grant(ledger, identity, client.key, client.may).await?;
+    }
+    Ok(())
+}
+
 /// Gives `scopes` to the `client` of the member with `identity`, and waits until the connected
 /// members have them.
 pub async fn grant(

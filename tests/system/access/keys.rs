@@ -125,6 +125,7 @@ fn members_admit_exactly_the_named_keys_with_their_current_scopes() {
     a_jwt_library_signs_tokens(place);
     token_sign_serves_curl_and_the_console(place);
     the_keys_of_one_company_share_a_rate(place);
+    a_partner_and_its_client_connect_with_their_keys(place);
 
     // Alice narrows the scopes, and then loses her certificate and restores an older file.
     let backup = read(place, "access.json");
@@ -151,6 +152,31 @@ fn members_admit_exactly_the_named_keys_with_their_current_scopes() {
     let listed = client_at(place, "billing", "bob").get("/v1/access");
     assert_eq!(listed.ok()["clients"], json!([]));
     revocation_and_removal_end_open_streams(place);
+}
+
+fn a_partner_and_its_client_connect_with_their_keys(place: &Place) {
+    let urls = ["alice", "bob", "dave"].map(|member| url(place, member));
+    let options = "--dir haulier --no-discovery";
+    let first = format!("--genesis ledger/genesis.json --api {}", urls.join(","));
+    let applicant = place.json(&words(&format!("member join --partner {options} {first}")));
+    let key = applicant["key"].as_str().expect("a key");
+    let as_partner = |line: &str| place.run(&words(&format!("{line} {options}")));
+    assert!(!as_partner("get a/1").status.success());
+
+    let invite = format!("member invite {key} --name haulier --partner");
+    command(place, &invite, "bob");
+    place.until("the invited key's access", || {
+        let joined = as_partner("member join --partner");
+        joined.status.success().then_some(())
+    });
+
+    // The other members learn the scopes, which outlast the partner's identity key.
+    for line in ["client add van --may read", "member identity"] {
+        let output = as_partner(line);
+        assert!(output.status.success(), "{line}: {}", err(&output));
+        let mut van = client_at(place, "van", "alice");
+        until_status(place, &mut van, "/v1/kv/a/1", 200);
+    }
 }
 
 fn a_token_is_valid_for_one_key_member_ledger_and_time(place: &Place) {

@@ -12,6 +12,7 @@ mod forms;
 mod forms_of_terms;
 mod governance;
 mod lookahead;
+mod partners;
 mod past;
 mod proofs;
 mod protections;
@@ -51,6 +52,7 @@ struct Ledger {
     format: u8,
     parameters: Parameters,
     members: BTreeSet<Arc<str>>,
+    partners: Arc<consortium_blocks::Sponsors>,
     shares: Shares,
     limits: consortium_blocks::WriteLimits,
     /// The names that keys had in earlier blocks and have not lost.
@@ -70,6 +72,7 @@ impl Ledger {
             format,
             parameters: Parameters::default(),
             members: ["alice".into(), "bob".into()].into(),
+            partners: Arc::default(),
             shares: Shares::default(),
             limits: BTreeMap::new(),
             names: BTreeMap::from(NAMED.map(|who| (key_of(who), signer(who)))),
@@ -91,6 +94,7 @@ impl Ledger {
         let signers = Signers::new(each, Arc::new(self.members.clone()))
             .under(LedgerRules::new(self.format, 0))
             .founded_with(&self.parameters)
+            .with_partners(Arc::clone(&self.partners))
             .with_shares(Arc::new(self.shares.clone()))
             .with_limits(Arc::new(self.limits.clone()))
             .with_names(move |key| names.get(key).cloned().unwrap_or(Signer::Key(*key)));
@@ -142,6 +146,7 @@ impl Ledger {
             records,
             parameters: self.parameters.clone(),
             members: self.members.clone(),
+            partners: Arc::clone(&self.partners),
             shares: self.shares.clone(),
             limits: self.limits.clone(),
             names: self.names.clone(),
@@ -195,7 +200,7 @@ fn signer(who: &str) -> Signer {
     let key = key_of(who);
     match (who, who.split_once('/')) {
         ("vote", _) => Signer::Vote,
-        ("alice" | "bob" | "carol" | "dave", _) => Signer::Member {
+        ("alice" | "bob" | "carol" | "dave" | "haulier", _) => Signer::Member {
             key,
             member: who.into(),
         },

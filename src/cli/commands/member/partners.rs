@@ -200,6 +200,7 @@ pub(super) async fn identity<K: Keys>(common: &Common, dir: &Path) -> Result<(),
         }
         IdentityError::Handover(error) => K::failure(error),
         IdentityError::Partner(error) => error.into(),
+        IdentityError::Scopes(error) => error.into(),
         IdentityError::Request(error) => error.into(),
         IdentityError::Key(error) => error.into(),
     })?;

@@ -149,7 +149,11 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             "a newcomer votes once its member has started and caught up; see ",
             list
         ],
-        Refusal::NoSponsor => next!["ask a member to become this partner's sponsor; see ", list],
+        Refusal::NoSponsor => {
+            "run `consortium member sponsor PARTNER MEMBER` as the partner, and then as \
+            the member that will sponsor it"
+                .into()
+        }
         Refusal::NotInvited => next![
             "check the name and the key against the open invitations in ",
             list

@@ -23,7 +23,7 @@ use consortium_crypto::{Digest, PublicKey, SecretKey};
 
 use super::roster::Roster;
 
-/// The scopes of a member's identity key. A member receives every block anyway.
+/// The scopes of a company's identity key. Every company reads all ordinary values.
 const MEMBER_SCOPES: &str = "read,submit";
 
 /// The reason why a statement was not added.

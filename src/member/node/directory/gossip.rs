@@ -73,7 +73,8 @@ pub(super) struct Offer(BTreeMap<Digest, String>);
 impl Offer {
     pub(super) fn of(book: &Book, roster: &Roster) -> Self {
         let mut companies = BTreeMap::<&PublicKey, Vec<&str>>::new();
-        for (issuer, text) in book.texts().filter(|(issuer, _)| roster.is_voter(issuer)) {
+        let is_current = |(issuer, _): &(&PublicKey, &str)| roster.members.contains_key(*issuer);
+        for (issuer, text) in book.texts().filter(is_current) {
             companies.entry(issuer).or_default().push(text);
         }
 

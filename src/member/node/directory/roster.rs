@@ -8,12 +8,31 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{Register, Status};
 
-/// A voting or invited member.
+/// The share of the partners whose sponsor has left. No member's number or its complement is this.
+const UNSPONSORED_SHARE: u32 = 1 << 31;
+
+/// A member or a partner, which may only be invited so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Company {
     pub(super) name: String,
+    /// Companies with the same number share the API's rate limit and connections.
     pub(super) number: u32,
+    /// Whether it runs a member, and so has an address.
     pub(super) has_vote: bool,
+}
+
+impl Company {
+    /// Describes a partner. Those of one sponsor have one share together, so that a member gains
+    /// little by admitting many. It is not the sponsor's own, which they could otherwise use up.
+    fn partner(name: String, sponsor: &str, register: &Register) -> Self {
+        let key = register.key_named(sponsor, None);
+        let sponsor = key.and_then(|key| register.get(&MemberId::of(&key)));
+        Self {
+            name,
+            number: sponsor.map_or(UNSPONSORED_SHARE, |sponsor| !sponsor.number),
+            has_vote: false,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +44,7 @@ pub(super) struct NamedClient {
     pub(super) writes: Option<WriteLimit>,
 }
 
-/// The members and their clients after the block at `height`.
+/// The companies and their clients after the block at `height`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roster {
     pub(super) height: Height,
@@ -42,20 +61,20 @@ impl Roster {
         // The list has each member before its clients.
         for named in register.named() {
             let name = named.signer.name().unwrap_or_default();
-            if let Signer::Member { key, member } = &named.signer
-                && let Some(entry) = register.get(&MemberId::of(key))
-            {
-                identities.insert(member.clone(), *key);
-                let number = entry.number;
-                let has_vote = true;
-                members.insert(
-                    *key,
-                    Company {
+            if let Signer::Member { key, member } = &named.signer {
+                let entry = register.get(&MemberId::of(key));
+                let entry = entry.filter(|entry| entry.status != Status::Invited);
+                let company = match (entry, register.partner(member)) {
+                    (Some(entry), _) => Company {
                         name,
-                        number,
-                        has_vote,
+                        number: entry.number,
+                        has_vote: true,
                     },
-                );
+                    (None, Some(partner)) => Company::partner(name, partner.sponsor, register),
+                    (None, None) => continue,
+                };
+                identities.insert(member.clone(), *key);
+                members.insert(*key, company);
             } else if let Signer::Client { key, member, .. } = &named.signer
                 && let Some(&member) = identities.get(member)
             {
@@ -81,7 +100,15 @@ impl Roster {
                 number: invited.number,
                 has_vote: false,
             };
-            members.insert(invited.identity, company);
+            members.entry(invited.identity).or_insert(company);
+        }
+
+        // Any key can be invited, so an invitation must not change the entry of a named one.
+        for (key, name, sponsor) in register.invited_partners() {
+            if !clients.contains_key(key) {
+                let company = || Company::partner(format!("invited#{name}"), sponsor, register);
+                members.entry(*key).or_insert_with(company);
+            }
         }
 
         Self {

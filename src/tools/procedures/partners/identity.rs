@@ -10,10 +10,11 @@ use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::keys::{self, KeyError, succession};
 use consortium_membership::register::PartnerAct;
 
-use super::{Error, own_name, submit};
+use super::{Error, find, own_name, submit};
 use crate::handover::{Handover, Successor};
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::Reporter;
+use crate::scopes;
 
 /// A finished replacement.
 #[derive(Clone, Debug)]
@@ -34,6 +35,8 @@ pub enum IdentityError<E> {
     Handover(E),
     #[error(transparent)]
     Partner(#[from] Error),
+    #[error(transparent)]
+    Scopes(#[from] scopes::Error),
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error(transparent)]
@@ -84,10 +87,10 @@ pub async fn replace_identity<H: Handover>(
 
     let new = keys::identity(dir)?;
     let ledger = connect(&new)?;
-    let height = ledger
-        .signers_named(&[new.public().to_string()])
-        .await?
-        .height;
+    let name = own_name(&ledger, &new).await?;
+    let (height, _) = find(&ledger, &name).await?;
+    scopes::sign_again(&ledger, &new, &name).await?;
+
     let withdrawn = handover.withdraw(&ledger, &new, &old, report).await;
     withdrawn.map_err(IdentityError::Handover)?;
 
