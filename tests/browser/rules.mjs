@@ -138,6 +138,24 @@ for (const rulebook of [`${known.rulebook}\nlater = 1`, known.rulebook.replace("
   assert.deepEqual(Object.values(judged({ ...known, rulebook }).results), [null, null]);
 }
 
+// A pin decides the rule of the zone, and whether a formula takes an absent field for a null one.
+const inTokyo = withRule('date(timestamp("2027-06-06T20:00:00Z")) == "2027-06-07"');
+assert.equal(add(inTokyo).results.rule, false);
+inTokyo.rulebook += '\n[pinned]\ntime_zone = "JST-9"';
+assert.equal(add(inTokyo).results.rule, true);
+
+for (const computed of ["n + (fee == null ? 0 : fee)", "n + (has(fee) ? fee : 0)"]) {
+  const rulebook = `${SPACE}fields.n = { type = "integer", readers = ["a"] }
+    fields.fee = { type = "integer", readers = ["a"], optional = true }
+    fields.total = { type = "integer", computed = "${computed}" }
+    [pinned]
+    absent_is_null = true`;
+  for (const fee of ["", ',"fee":null']) {
+    expectBroken({ rulebook, new: `{"n":1,"total":1${fee}}` });
+    expectBroken({ rulebook, new: `{"n":1,"total":2${fee}}` }, "total must equal");
+  }
+}
+
 // Each type accepts its first value, and the program must agree on all values of the other types.
 const document = { name: "a", size: 1, sha256: "0".repeat(64) };
 const TYPES = {

@@ -223,8 +223,8 @@ rules = { 'a log is not a program' = '!has(new.log) || !new.log.name.endsWith(\"
 
 [spaces.packs.fields]
 holder = 'member'
-log = { type = 'document', optional = true }
-checks = { lines = { photo = 'document' }, optional = true }
+log = { type = 'document', optional = true, erasable = true }
+checks = { lines = { photo = { type = 'document', erasable = true } }, optional = true }
 
 [spaces.staff]
 owner = 'alice'
@@ -515,7 +515,7 @@ writers = ['alice', 'bob', 'carol']
 [spaces.invoices.fields]
 seller = 'member'
 buyer = 'member'
-log = { type = 'document', optional = true }
+log = { type = 'document', optional = true, erasable = true }
 scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
 ";
     let (ledger, log) = with_rulebook("alice,bob,carol", rulebook);

@@ -398,3 +398,47 @@ fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_k
     let plan = ["rulebook", "plan", "second", "--dir", "ledger"];
     assert_contains(&ledger.place.done(&plan), &expected);
 }
+
+#[test]
+fn after_an_upgrade_the_same_file_corrects_the_time_zone_and_protects_the_records() {
+    const FILE: &str = "edition = 2\ntime_zone = 'America/Vancouver'\n\
+        [spaces.orders]\nowner = 'alice'\nfields.item = 'text'\n\
+        [spaces.invoices]\nowner = 'alice'\nfields.order.refers_to = 'orders'\n";
+    const LAW: &str = "the law of the time zone America/Vancouver has changed";
+    const UNPROTECTED: &str = "approved before format 7";
+
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice", "--format", "6"]);
+    fs::write(place.path("rulebook.toml"), FILE).expect("a writable directory");
+    let run = |line: &str| {
+        let words = line.split(' ').chain(["--dir", "ledger/alice"]);
+        place.run(&Vec::from_iter(words))
+    };
+    let done = |line: &str| {
+        let output = run(line);
+        assert_eq!(code(&output), 0, "{line}: {}", err(&output));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    let until_warned = |expected: [bool; 2]| {
+        place.until("the warnings", || {
+            let status = String::from_utf8_lossy(&run("status --check").stdout).into_owned();
+            ([LAW, UNPROTECTED].map(|text| status.contains(text)) == expected).then_some(())
+        });
+    };
+
+    done("rulebook propose rulebook.toml");
+    assert_eq!(done("rulebook show 1"), FILE);
+    done(r#"submit --as alice put orders/1 {"item":"gears"}"#);
+    done(r#"submit --as alice put invoices/1 {"order":"1"}"#);
+    until_warned([true, false]);
+
+    done("upgrade consent");
+    until_warned([true, true]);
+
+    let plan = done("rulebook propose rulebook.toml");
+    assert_contains(&plan, &["becomes MST7", "refuse the deletion"]);
+    until_warned([false, false]);
+    assert_contains(&done("rulebook plan rulebook.toml"), &["No change"]);
+    let deletion = run("submit --as alice del orders/1");
+    assert_contains(&err(&deletion), &["under invoices/ refers to it"]);
+}

@@ -58,7 +58,9 @@ fn an_unknown_input_passes_no_limit_and_causes_no_breach() {
         );
     }
     shell.run("get bills/B/2 --as alice", 0);
-    shell.run("quota remove-data bob", 0);
+
+    // A vote on bob's data takes no input away, because alice relies on his bill.
+    shell.says("quota remove-data bob", 0, &["bills/", "stay"]);
     shell.run("quota finish", 0);
-    shell.says("get bills/B/2 --as alice", 1, &["not checked", "removed"]);
+    shell.says("get bills/B/2 --as alice", 0, &["60"]);
 }

@@ -49,7 +49,7 @@ pub(crate) enum QuotaCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Put the removal of all spaces and records of an account to a ballot.
+    /// Put the removal of the spaces and records that belong to one account alone to a ballot.
     #[command(after_help = "Example:  consortium quota remove-data mallory")]
     RemoveData {
         #[command(flatten)]
