@@ -146,7 +146,6 @@ spec:
           args: [start]
           # Add further settings here, as docs/operate/configure.md describes.
           env:
-            - { name: CONSORTIUM_CLOSED_BOOKS, value: /archive }
             - { name: CONSORTIUM_DIR, value: /volume/member }
             - { name: CONSORTIUM_KEYS_OF_GROUP, value: "true" }
             - { name: HOME, value: /volume/home }
@@ -185,8 +184,8 @@ spec:
         # The job has no port to probe. The member warns if it stops or lags.
         - name: archive
           image: consortium
-          # For an object store, give its URL here and in CONSORTIUM_CLOSED_BOOKS, and add its
-          # credentials from a Secret to all containers.
+          # For an object store, give its URL here. Add its credentials from a Secret to all
+          # containers, because the member serves closed books from it.
           args: [archive, /archive, --follow]
           env:
             - { name: CONSORTIUM_DIR, value: /volume/member }

@@ -91,6 +91,8 @@ pub enum Feature {
     UnanimousDecisions,
     /// One signature can cover many groups, each of which has one transaction and a Merkle path.
     SharedSignatures,
+    /// A consent names the digest of a closing's records, none of which an open record may need.
+    ExactClosings,
     /// The table of ids has room for hundreds of millions of ids, and forgets none.
     ManyIds,
     /// A newcomer gets its vote when its member has caught up, instead of when it joins.
@@ -147,6 +149,7 @@ impl Feature {
             | Self::StoredValues
             | Self::RowDigests
             | Self::SharedSignatures
+            | Self::ExactClosings
             | Self::ManyIds
             | Self::EarnedVotes
             | Self::Partners

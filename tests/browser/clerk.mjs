@@ -534,6 +534,7 @@ test("forgettable values are read, and erased, encrypted and closed ones are nam
     [2024, 2025, 2026].map((year) => [`books/${year}/1`, '{"city":"Bergen"}']),
   );
   await run("space", "close", "books/2025/", "--archive", "books");
+  ledger.forgetArchives();
   await write(bob, [["claims/tick", "tock"]]);
 
   await browser.visit("keys/people/", /1 erased.*1\s+Bergen.*2\s+forgotten/s);

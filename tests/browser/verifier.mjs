@@ -360,8 +360,6 @@ test("a building certificate meets its rules, or is in breach", SECOND_BUSINESS,
 
   await run("disclose certificates/E1/2 --as sparks --proof alone.proof");
 
-  // The totals now need both a closed book and open records.
-  await run("space close certificates/E1/1 --archive books --as mason");
   await ledger.run("archive", "books", "--dir", "ledger/mason");
   const options = "--as sparks --with-inputs --archive books";
   await run(`disclose certificates/E1/2 ${options} --proof met.proof`);

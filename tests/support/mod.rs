@@ -47,6 +47,17 @@ impl Place {
         self.0.path().join(name)
     }
 
+    /// Makes the members forget where `space close` has put their books, so that they no longer
+    /// serve them.
+    pub(crate) fn forget_archives(&self) {
+        for member in fs::read_dir(self.path("ledger")).expect("a ledger") {
+            let list = member.expect("an entry").path().join("books.json");
+            if list.exists() {
+                fs::remove_file(list).expect("removed");
+            }
+        }
+    }
+
     /// Returns a command for the program, with a clean environment, small log files, and the JSON
     /// errors that [`assert_error`] reads.
     pub(crate) fn program(&self, args: &[&str]) -> Command {

@@ -36,16 +36,9 @@ fn warnings(place: &Place, member: usize) -> String {
 }
 
 #[test]
-fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
+fn each_member_makes_its_own_copy_and_serves_it() {
     let place = &Place::new();
     place.found(&["--members", "4"]);
-    fs::create_dir(place.path("empty")).expect("created");
-    for (member, archive) in [(1, "one"), (3, "empty")] {
-        let settings = place.path(&format!("ledger/member-{member}/member.toml"));
-        let text = fs::read_to_string(&settings).expect("the settings");
-        let text = format!("closed_books = \"../../{archive}\"\n{text}");
-        fs::write(settings, text).expect("written");
-    }
     let members = (0..4).map(|number| place.start(&format!("ledger/member-{number}")));
     let members: Vec<_> = members.collect();
     let at = |member: usize, line: &str| format!("{line} --dir ledger/member-{member}");
@@ -100,18 +93,23 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     assert!(warnings(place, 1).contains("1 closed prefix waits for this member's copy"));
     assert!(!warnings(place, 0).contains("closed prefix"));
 
-    // Everybody agrees, but one copy is too few.
+    // A book goes neither to another member's archive nor to a mistyped one.
     ends(
         place,
         &at(1, "space close i/26/ --archive zero"),
         1,
         "foreign_book: has the copy of member-0",
     );
-    for member in 1..4 {
-        assert_eq!(
-            run(member, "space close i/26/ --no-copy")["phase"],
-            "copying"
-        );
+    ends(
+        place,
+        &at(0, "space close i/26/ --archive zreo"),
+        1,
+        "foreign_book: own archive",
+    );
+    assert!(!place.path("zreo").exists());
+    for (member, archive) in [(2, "two"), (3, "three")] {
+        let close = format!("space close i/26/ --archive {archive}");
+        assert_eq!(run(member, &close)["phase"], "copying");
     }
     assert_eq!(run(3, "get i/26/1")["value"], "paid");
 
@@ -153,21 +151,16 @@ fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
     assert_eq!(run(1, "space close i/26/ --archive one")["phase"], "closed");
     level();
     assert!(!warnings(place, 1).contains("closed"));
-    ends(place, &at(2, "get i/26/1"), 1, "closed: /zero");
-    ends(place, &at(2, "get i/26/never"), 1, "closed");
+    for member in 0..4 {
+        assert_eq!(run(member, "get i/26/1")["value"], "paid");
+    }
 
-    // The setting copies nothing, so member-3 is told to run `archive`.
-    ends(
-        place,
-        &at(3, "get i/26/1"),
-        1,
-        "closed: found no usable copy",
-    );
-    place.until("a warning about the missing copy", || {
-        let warned = warnings(place, 3).contains("has not made its own copy of 1 closed book");
-        warned.then_some(())
-    });
-    assert!(!warnings(place, 2).contains("its own copy"));
+    // The other three lose track of their archives.
+    for member in [0, 2, 3] {
+        fs::remove_file(place.path(&format!("ledger/member-{member}/books.json"))).expect("a list");
+    }
+    ends(place, &at(2, "get i/26/1"), 1, "closed: /zero");
+    ends(place, &at(2, "get i/26/never"), 1, "closed: no usable copy");
 
     // A listing that leaves out the closed keys fails in every format, unless that is asked for.
     for format in ["table", "json", "csv"] {
@@ -275,7 +268,7 @@ fn closed_values_can_be_decrypted_and_erased() {
     run(&format!(
         "submit put {space}17 a-secret-price --as member-0"
     ));
-    for option in ["--dry-run", "--vote", "--no-copy"] {
+    for option in ["--dry-run", "--vote"] {
         let line = format!("space close {space}1 {option} --dir ledger");
         ends(place, &line, 1, "must_close_whole_space");
     }
@@ -372,32 +365,44 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     }
 
     // A dry run agrees to nothing, and a partner cannot begin.
-    let effect = &run("alice", "space close packs/202 --dry-run")["effect"];
+    let effect = &run("alice", "space close packs/ --dry-run")["effect"];
     assert_eq!(effect["entries"]["members"], json!({"bob": 2}));
     assert_eq!(
         column(effect, "reading_spaces", "prefix"),
         json!(["bills/"])
     );
+    says("bob", "space close packs/", 1, "denied: belongs to alice");
+    says("alice", "space close packs/202", 1, "closing_unsafe");
+
+    // An open record keeps what it needs.
+    run("bob", r#"submit put bills/1 {"id":"2027/1"} --as bob"#);
     says(
-        "bob",
-        "space close packs/202",
+        "alice",
+        "space close packs/2027/",
         1,
-        "denied: belongs to alice",
+        "not_finished: bills/1",
     );
 
-    // The owner mistypes the prefix, and the partner declines.
-    let request = run("alice", "space close packs/202 --archive alice-books");
+    // The partner declines a request, and ends the next one with a write.
+    let request = run("alice", "space close packs/2026/");
     assert_eq!(request["awaited"], json!(["bob"]));
-    assert_eq!(request["effect"]["entries"]["total"], 2);
+    assert_eq!(request["effect"]["entries"]["total"], 1);
     let shown = run("bob", "space show packs/");
     assert_eq!(
-        column(&shown, "closing_requests", "prefix"),
-        json!(["packs/202"])
+        column(&shown, "closing_requests", "contents"),
+        json!([request["contents"]])
     );
-    run("bob", &write("packs/2027/2"));
     assert_eq!(
-        run("bob", "space close packs/202 --cancel")["cancelled"],
+        run("bob", "space close packs/2026/ --cancel")["cancelled"],
         true
+    );
+    run("alice", "space close packs/2026/");
+    run("bob", &write("packs/2026/1"));
+    says(
+        "bob",
+        "space close packs/2026/",
+        1,
+        "denied: belongs to alice",
     );
 
     // Both agree, and the owner cancels before there is a copy.
@@ -433,19 +438,10 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
         assert_eq!(result["cancelled"], is_cancelled);
     }
     let first = run("alice", "space close packs/2026/");
-    assert_eq!(first["awaited_owners"], json!(["bob"]));
-    let closed = run("bob", "space close packs/2026/ --archive bob-books");
-    assert_eq!(closed["phase"], "closed");
-
-    // A copy that is withdrawn no longer counts.
-    run("bob", "space create notes/ --writers bob");
-    let copied = run("bob", "space close notes/ --archive bob-books");
+    assert_eq!(first["awaited"], json!(["bob"]));
+    let copied = run("bob", "space close packs/2026/ --archive bob-books");
     assert_eq!(copied["phase"], "copying");
-    let location = |line: &str| run("bob", line)["confirmations"][0]["location"].clone();
-    assert!(location("space close notes/").is_string());
-    assert!(location("space close notes/ --no-copy").is_null());
-    assert_eq!(run("alice", "space close notes/")["phase"], "copying");
-    let closed = run("alice", "space close notes/ --archive alice-books");
+    let closed = run("alice", "space close packs/2026/ --archive books");
     assert_eq!(closed["phase"], "closed");
 
     // The proposer and the voter of a removal are told about the closed books.

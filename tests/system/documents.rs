@@ -456,6 +456,7 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     ledger.gives("packs/2026/1 --field log --archive books --proof p", &log);
     assert_eq!(ledger.verify("log").0, 0);
 
+    place.forget_archives();
     let erase = "file erase packs/2026/1 --field log";
     ledger.fails(erase, 1, "closed: closed*--archive");
     let erased = ledger.json(&format!("{erase} --archive books"));
@@ -578,10 +579,12 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
     assert_eq!(ledger.verify("log").0, 0);
 
     // The erasure of a closed record finds its documents and other companies' versions too.
-    let put = r#"put invoices/2 {"seller":"carol","buyer":"alice"} --attach scan=log"#;
-    ledger.done(&format!("submit {put} --as alice"));
-    ledger.done("space close invoices/2 --archive books --as alice");
-    let forget = Vec::from_iter("forget invoices/2 --as carol --dir ledger".split(' '));
+    for seller in ["bob", "carol"] {
+        let put = format!(r#"put invoices/old/2 {{"seller":"{seller}","buyer":"alice"}}"#);
+        ledger.done(&format!("submit {put} --attach scan=log --as alice"));
+    }
+    ledger.done("space close invoices/old/ --archive books --as alice");
+    let forget = Vec::from_iter("forget invoices/old/2 --as carol --dir ledger".split(' '));
     let output = ledger.place.run(&forget);
     let notes = err(&output);
     assert_eq!(code(&output), 1, "{notes}");

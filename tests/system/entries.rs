@@ -473,6 +473,7 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
             &format!("space close {} --archive books", space.prefix),
         );
     }
+    place.forget_archives();
     settle(place);
     let books = &open("books").await;
     for space in closed {
@@ -519,9 +520,6 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
 fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
     let place = &Place::new();
     place.found(&["--members", "1"]);
-    let settings = place.path("ledger/member-0/member.toml");
-    let text = fs::read_to_string(&settings).expect("the settings");
-    fs::write(settings, format!("closed_books = \"../../books\"\n{text}")).expect("written");
     let _member = place.start("ledger/member-0");
 
     let at_member = |line: &str| format!("{line} --dir ledger/member-0");

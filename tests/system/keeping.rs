@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::{Output, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::forgetting::holding;
 use crate::stores::{Settings, Store};
@@ -21,7 +21,11 @@ impl<'a> Scene<'a> {
     /// Starts a ledger of one member, with two forgettable values under `p/`.
     fn start(settings: &'a Settings) -> (Self, Dev) {
         let place = Place::new();
-        let dev = Dev::with_members(&place, 1, &[]);
+
+        // The member serves the books, so it needs the settings of their store too.
+        let mut dev = place.program(&["dev", "--dir", "ledger", "--members", "1"]);
+        dev.envs(settings.iter().cloned());
+        let dev = Dev::run(dev);
         let scene = Self { place, settings };
 
         scene.done(&format!(
@@ -159,8 +163,9 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
         (!scene.status_says("old version")).then_some(())
     });
 
-    // No member serves a book in a bucket, so this copy comes from the first archive.
+    // A second archive needs a job before it can get a book.
     store.ask_s3("PUT", "/second");
+    scene.done(&format!("archive s3://second/a {MEMBER}"));
     scene.done(&format!("space close p/ --archive s3://second/a {MEMBER}"));
     assert_eq!(scene.done(&get("Cyd", "s3://second/a")), "Cyd-Example\n");
     scene.done(archive);
@@ -229,7 +234,7 @@ fn a_following_job_finishes_a_closing_and_a_lost_value_is_reported_until_it_is_b
     let mut job = place.program(&Vec::from_iter(follow.split(' ')));
     let job = Running(job.stdout(Stdio::null()).spawn().expect("it starts"));
 
-    scene.done(&format!("space close p/ --no-copy {MEMBER}"));
+    scene.done(&format!("space close p/ {MEMBER}"));
     place.until("members without the values", || {
         let is_dropped = holding(&place.path("ledger"), b"-Example").is_empty();
         is_dropped.then_some(())
@@ -317,6 +322,9 @@ fn cancelled_books_are_discarded_after_another_closing_and_the_last_keeper_is_na
     let ends = |line: &str, status, why| scene.ends(&format!("{line} {MEMBER}"), status, why);
 
     done("space create p/ --writers member-0 --forgettable --as member-0");
+    for archive in ["anchored", "interrupted"] {
+        done(&format!("archive {archive}"));
+    }
     for (name, archive) in [("Ada", "anchored"), ("Bea", "interrupted")] {
         done(&format!("submit put p/{name} {name}-Example --as member-0"));
         done(&format!("space close p/ --archive {archive}"));
@@ -335,6 +343,13 @@ fn cancelled_books_are_discarded_after_another_closing_and_the_last_keeper_is_na
         (!files.is_empty()).then_some(())
     });
     scene.done(&format!("space close p/ --archive theirs {partner}"));
+
+    // The owner lets the records go without a copy, as a job does that shares its archive.
+    let shown = place.json(&["space", "show", "--dir", "ledger/member-1"]);
+    let confirm =
+        json!({"confirm_closing": {"prefix": "p/", "content": shown["closings"][0]["content"]}});
+    let (status, body) = place.post("ledger/member-0", &json!({ "operation": confirm }));
+    assert_eq!(status, 200, "{body}");
 
     let leave = format!("member leave {partner}");
     scene.ends(&leave, 1, "last_copy");

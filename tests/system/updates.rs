@@ -249,6 +249,7 @@ fn a_closed_prefix_is_left_out(place: &Place) {
         done(place, &format!("submit --as maker put {key} {{}}"));
     }
     done(place, "space close years/1/ --archive books --as maker");
+    place.forget_archives();
     place.until("a dropped key", || {
         let read = place.run(&words("get years/1/a"));
         (code(&read) != 0).then_some(())

@@ -177,15 +177,16 @@ test("a key that is not a reader gets no ciphertext", async () => {
 });
 
 test("a listing continues after closed prefixes, also adjacent ones", async () => {
-  const keys = ["0", "1a", "2a", "3"].map((name) => `${PEOPLE}year${name}`);
+  const keys = ["0", "1/a", "2/a", "3"].map((name) => `${PEOPLE}year${name}`);
   for (const name of keys) await entries.write(name, "paid");
-  for (const prefix of [`${PEOPLE}year1`, `${PEOPLE}year2`]) {
+  for (const prefix of [`${PEOPLE}year1/`, `${PEOPLE}year2/`]) {
     const words = ["space", "close", prefix, "--archive", "books", "--key", "shop"];
     await ledger.run(...words, "--dir", "ledger");
   }
+  ledger.forgetArchives();
 
   const listed = (await described(entries.list(`${PEOPLE}year`))).map((line) => line.slice(11));
-  assert.deepEqual(listed, ["0 paid", "1 closed", "2 closed", "3 paid"]);
+  assert.deepEqual(listed, ["0 paid", "1/ closed", "2/ closed", "3 paid"]);
   assert.deepEqual(await described(entries.history(keys[1])), [`${keys[1]} closed`]);
   await assert.rejects(entries.prove(keys[1]), { code: "closed" });
   assert.equal((await entries.forget(keys[2])).isKeyUnchecked, true);

@@ -106,6 +106,13 @@ export class Ledger {
     return readFileSync(join(this.folder, file), "utf8");
   }
 
+  /** Makes the members forget where their closed books are, so that they no longer serve them. */
+  forgetArchives() {
+    for (const { name } of this.members) {
+      rmSync(join(this.folder, "ledger", name, "books.json"), { force: true });
+    }
+  }
+
   /** What the program prints. */
   async run(...words) {
     return (await exec(PROGRAM, words, this.#options)).stdout;

@@ -65,10 +65,6 @@ class Guarded(Ledger):
             cls.command("certificate", "create", "--host", "127.0.0.1", "--dir", member["dir"])
         settings = Path(cls.members[0]["dir"], "member.toml")
         settings.write_text(f'api_client_ca = "{cls.folder}/ca.crt"\n{settings.read_text()}')
-        # The members that serve closed keys are the last ones that a client asks.
-        for member in cls.members[2:]:
-            settings = Path(member["dir"], "member.toml")
-            settings.write_text(f'closed_books = "{cls.folder}/books"\n{settings.read_text()}')
         erp = ("erp", "--may", "read,submit", "--client-certificate", "erp")
         cls.command("token", "add", *erp, "--dir", cls.members[0]["dir"])
         cls.tokens = {}

@@ -127,14 +127,16 @@ class Entries(Ledger):
         entries = alice.entries()
         for key in "people/a", "people/y1/1", "people/y2/1", "people/z":
             entries.write(key, "Ada")
-        for prefix in "people/y1", "people/y2":
+        for prefix in "people/y1/", "people/y2/":
             close = ["space", "close", prefix, "--archive", "books"]
             process = self.start(*close, "--as", "alice", "--dir", "ledger")
             process.communicate(timeout=TIMEOUT)
             self.assertEqual(process.returncode, 0)
+        for archives in self.folder.glob("ledger/*/books.json"):
+            archives.unlink()
 
         listed = [(entry.key, entry.content) for entry in entries.list("people/")]
-        closed = [(b"people/y1", "closed"), (b"people/y2", "closed")]
+        closed = [(b"people/y1/", "closed"), (b"people/y2/", "closed")]
         self.assertEqual(listed, [(b"people/a", "value"), *closed, (b"people/z", "value")])
         self.assertTrue(entries.forget("people/y1/1").is_key_unchecked)
         self.assertFalse(entries.forget("people/z").is_key_unchecked)

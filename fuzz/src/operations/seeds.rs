@@ -281,19 +281,23 @@ fn closing() -> Vec<u8> {
         .0
 }
 
-/// Returns an input in which a closing waits for another writer, is frozen, and is cancelled.
+/// Returns an input in which a closing waits for another writer, and is cancelled.
 fn closing_request() -> Vec<u8> {
     let rules = Rules {
         writers: [Who::Everybody].into(),
         ..rules()
     };
+    let advance = |consent| Operation::AdvanceClosing {
+        prefix: "s/a/".into(),
+        consent,
+    };
     Seed::new(0)
         .records(0, Operation::CreateSpace("s/".into(), rules))
         .by(1, &put(b"s/a/1", b"v"))
         .records(0, Operation::Close("s/a/".into()))
-        .records(2, Operation::AgreeToClosing("s/a/".into()))
+        .records(2, advance(None))
         .queries(b"s/a/1")
-        .records(1, Operation::AgreeToClosing("s/a/".into()))
+        .records(1, advance(Some(Digest::ZERO)))
         .records(0, Operation::CancelClosing("s/a/".into()))
         .by(1, &put(b"s/a/1", b"w"))
         .0

@@ -29,8 +29,8 @@ pub(super) const OTHER_APPLICATION: &str = "a proof from this ledger's applicati
 
 /// The help for a closed key that a credential for a prefix has requested.
 pub(super) const CLOSED_FOR_PREFIX: &str = "A credential for a prefix gets no proof of a closed \
-    key, so a client needs the same value from f + 1 members (2 of 4) that have the setting \
-    closed_books. Otherwise use the scope read, or read one of those archives with --archive URL.";
+    key, so a client needs the same value from f + 1 members (2 of 4) that have the book. \
+    Otherwise use the scope read, or read one of those archives with --archive URL.";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

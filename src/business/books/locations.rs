@@ -1,11 +1,11 @@
 //! Remembers in the file `books.json` which archives have this member's books.
 //!
 //! The ledger has only a description of each copy, which is meant for the other members and cannot
-//! be opened. `space close` therefore notes the address that it was given, so that the `archive`
-//! job can look after a book that is kept apart from the blocks. The job notes its own archive in a
-//! second file, because it may write only to the directory of the jobs.
+//! be opened. The `archive` job therefore notes its address, from which the member then serves the
+//! books. It has a file of its own, because it may write only to the directory of the jobs. On a
+//! member without that job, `space close` notes the address.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
@@ -22,9 +22,6 @@ const JOBS_FILE: &str = "databases/books.archives";
 struct Stored {
     chain: Digest,
     archives: BTreeSet<String>,
-    /// The archive that the operator has named for each closing, by its prefix in hexadecimal.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    chosen: BTreeMap<String, String>,
 }
 
 impl Stored {
@@ -32,7 +29,6 @@ impl Stored {
         let empty = Self {
             chain: *chain,
             archives: BTreeSet::new(),
-            chosen: BTreeMap::new(),
         };
         let bytes = match fs::read(path) {
             Ok(bytes) => bytes,
@@ -60,28 +56,15 @@ pub fn read(dir: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
     Ok(archives)
 }
 
-/// Returns the archive that the operator has named for the book of `prefix`, unless it has been
-/// removed from the member's archives since.
-///
-/// # Errors
-///
-/// Fails if the file exists and cannot be read or is damaged.
-pub fn chosen(dir: &Path, chain: &Digest, prefix: &[u8]) -> io::Result<Option<String>> {
-    let mut stored = Stored::load(&dir.join(LOCATIONS_FILE), chain)?;
-    let url = stored.chosen.remove(&hex::encode(prefix));
-    Ok(url.filter(|url| stored.archives.contains(url)))
-}
-
-/// Adds the archive at `url` to those of the member in `dir`, for the book of `prefix`.
+/// Adds the archive at `url` to those of the member in `dir`.
 ///
 /// # Errors
 ///
 /// Fails if the file cannot be read or written.
-pub fn remember(dir: &Path, chain: &Digest, prefix: &[u8], url: &str) -> io::Result<()> {
+pub fn remember(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
     let url = absolute(url)?;
     change(&dir.join(LOCATIONS_FILE), chain, |stored| {
-        stored.archives.insert(url.clone());
-        stored.chosen.insert(hex::encode(prefix), url);
+        stored.archives.insert(url);
     })
 }
 

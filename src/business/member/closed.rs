@@ -1,8 +1,7 @@
 //! Serves the keys of closed prefixes, and the pages from which members make their copies.
 //!
-//! A member that has dropped a key reads its pages from the archive in the setting `closed_books`.
-//! For a caller that copies a book, it also looks in its own archives. If it has no usable copy, it
-//! reports the request as malformed, as the application does. The server then asks for the
+//! A member that has dropped a key reads its pages from its own archives. If it has no usable copy,
+//! it reports the request as malformed, as the application does. The server then asks for the
 //! `problem`, because [`Refusal`] has no variant for it.
 //!
 //! The warnings at the end name no prefixes, because a caller may read the status without being
@@ -22,19 +21,10 @@ use serde_json::Map;
 
 use crate::RecordsServices;
 use crate::book_copies::BookCopies;
-use crate::served_books::ServedBooks;
+use crate::served_books::{ServedBooks, is_damage};
 
 /// The number of copies that a response names.
 const LOCATIONS_MAX: usize = 8;
-
-/// The archives that a request may use.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Archives {
-    /// Only the one in the setting `closed_books`.
-    Configured,
-    /// Also the member's own directories.
-    All,
-}
 
 impl ClosedKeys for RecordsServices {
     fn problem(&self, member: Member<'_>, key: &[u8]) -> Option<Problem> {
@@ -83,17 +73,13 @@ impl<'a> Dropped<'a> {
 
     /// Returns the proof of `query`.
     pub(super) fn prove(&self, query: &Query) -> Result<Vec<u8>, Refusal> {
-        self.read(Archives::Configured, |fetch| {
-            self.source.prove(query, fetch)
-        })
+        self.read(|fetch| self.source.prove(query, fetch))
     }
 
     /// Returns the value of `key`.
     fn value(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
-        let mut answer = self.read(Archives::Configured, |fetch| {
-            self.source.answer(&query, fetch)
-        })?;
+        let mut answer = self.read(|fetch| self.source.answer(&query, fetch))?;
         let value = answer.entries.pop().and_then(|entry| entry.version?.value);
         Ok(value.map(Vec::from))
     }
@@ -118,7 +104,7 @@ impl<'a> Dropped<'a> {
             let value = books.readable_value(&folder, key, digest)?;
             value.ok_or(BookError::Absent)
         };
-        let value = self.in_archive(Archives::All, value)?;
+        let value = self.in_archive(value)?;
         value
             .map(Holding::Held)
             .ok_or_else(|| malformed("this key is closed"))
@@ -140,60 +126,44 @@ impl<'a> Dropped<'a> {
             String::from_utf8_lossy(prefix),
             copies.join(", ")
         );
-        if !self.books.is_configured() {
-            return Problem::closed(message);
-        }
-
-        let help = "This member has the setting closed_books, but found no usable copy of the book \
-                    in that archive. Its operator makes one with `consortium archive URL --dir \
-                    MEMBER_DIR`. Until then, ask another member with --api, or read one of the \
-                    archives above with --archive URL.";
+        let help = "This member has no usable copy of the book in its own archive. Its operator \
+                    makes one with `consortium archive URL --dir MEMBER_DIR`. Until then, ask \
+                    another member with --api, or read one of those archives with --archive URL.";
         Problem::new(410, ProblemCode::Closed, message, help)
     }
 
     /// Calls `read` with the archive's pages if there are any, and otherwise with none.
-    fn read<T>(
-        &self,
-        archives: Archives,
-        read: impl Fn(Fetch<'_>) -> Result<T, ClosedError>,
-    ) -> Result<T, Refusal> {
-        let found = self.in_archive(archives, |books, content| books.read(content, &read))?;
+    fn read<T>(&self, read: impl Fn(Fetch<'_>) -> Result<T, ClosedError>) -> Result<T, Refusal> {
+        let found = self.in_archive(|books, content| books.read(content, &read))?;
         found.map_or_else(|| read(&|_| None).map_err(malformed), Ok)
     }
 
     /// Returns `None` if this member has no usable copy, so that the client asks another member.
     fn in_archive<T>(
         &self,
-        archives: Archives,
         read: impl Fn(&Books, &Digest) -> Result<T, BookError>,
     ) -> Result<Option<T>, Refusal> {
         let Some(content) = &self.closing.content else {
             return Ok(None);
         };
-        if archives == Archives::Configured && !self.books.is_configured() {
-            return Ok(None);
-        }
 
         let busy = || Refusal::NotReady {
             state: "waiting for its archive of closed books".into(),
         };
         let turn = self.books.turn().ok_or_else(busy)?;
-        let found = turn.read_configured(|books| read(books, content));
+        let found = turn.read(|books| read(books, content));
 
         match &found {
             Ok(_) => self.member.set_warning("closed_books", None),
-            Err(BookError::Absent | BookError::Unanswered(_)) => {}
-            Err(error @ (BookError::Objects(_) | BookError::Invalid { .. })) => {
+            Err(error) if is_damage(error) => {
                 let warning = format!(
-                    "cannot read the archive in the setting closed_books: {error}. Check it with: \
-                     consortium verify --genesis FILE --archive URL"
+                    "cannot read the closed books in this member's archive: {error}. For a bucket, \
+                     the member needs credentials too. Check the archive with: consortium verify \
+                     --genesis FILE --archive URL"
                 );
                 self.member.set_warning("closed_books", Some(warning));
             }
-        }
-
-        if found.is_err() && archives == Archives::All {
-            return Ok(turn.read_own(|books| read(books, content)));
+            Err(_) => {}
         }
         Ok(found.ok())
     }
@@ -234,7 +204,7 @@ pub(super) fn book(
     if let Some(from) = from {
         let pages = |fetch: Fetch<'_>| source.pages(&prefix, &from, BATCH_BYTES, fetch);
         let batch = match Dropped::at(member, books, &*state.reader, &prefix) {
-            Some(dropped) => dropped.read(Archives::All, pages)?,
+            Some(dropped) => dropped.read(pages)?,
             None => pages(&|_| None).map_err(malformed)?,
         };
         let pages = batch
@@ -286,9 +256,8 @@ pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
         count => format!("{count} closed prefixes wait"),
     };
     vec![format!(
-        "{prefixes} for this member's copy, and may be dropped without it after 14 days. Find \
-         the prefix with `consortium member pending`, and run: consortium space close PREFIX \
-         --archive URL --dir MEMBER_DIR"
+        "{prefixes} for this member's copy, and may be dropped without it after 14 days. Check \
+         the member's `archive` job, and see: consortium member pending --dir MEMBER_DIR"
     )]
 }
 
@@ -344,12 +313,8 @@ pub(super) fn needed_copies(member: Member<'_>) -> Vec<String> {
 }
 
 /// Returns a warning if fewer than f + 1 current members hold a book that the members have begun
-/// to drop, or else if this member is meant to serve a book that it does not hold.
-pub(super) fn short_books(
-    member: Member<'_>,
-    served: &ServedBooks,
-    copies: &BookCopies,
-) -> Vec<String> {
+/// to drop, or else if this member cannot serve one.
+pub(super) fn short_books(member: Member<'_>, copies: &BookCopies) -> Vec<String> {
     let voters = member.register().1.voters_names();
     let Some(name) = own_name(member).filter(|name| voters.contains(name.as_str())) else {
         return Vec::new();
@@ -358,7 +323,7 @@ pub(super) fn short_books(
     let state = member.state();
     let shortage = copies.shortage(&*state, voters, &name);
     let books = match shortage.books {
-        0 => return unserved_books(member, served, shortage.only_elsewhere),
+        0 => return unserved_books(member, shortage.only_elsewhere),
         1 => "1 closed book has".to_owned(),
         count => format!("{count} closed books have"),
     };
@@ -377,15 +342,13 @@ pub(super) fn short_books(
         "This member has its copy, so ask the others to run `consortium archive`"
     };
     vec![format!(
-        "{what}. {next}. If the remaining copies are in buckets, one of their keepers must first \
-         set closed_books. `consortium space show` lists the keepers"
+        "{what}. {next}. `consortium space show` lists the keepers"
     )]
 }
 
-/// Returns a warning if this member has the setting `closed_books`, but has not copied `missing`
-/// books and has no job that would do so.
-fn unserved_books(member: Member<'_>, served: &ServedBooks, missing: usize) -> Vec<String> {
-    if missing == 0 || !served.is_configured() {
+/// Returns a warning if this member has not copied `missing` books, and has no job that would.
+fn unserved_books(member: Member<'_>, missing: usize) -> Vec<String> {
+    if missing == 0 {
         return Vec::new();
     }
 
@@ -399,8 +362,7 @@ fn unserved_books(member: Member<'_>, served: &ServedBooks, missing: usize) -> V
         count => format!("{count} closed books"),
     };
     vec![format!(
-        "this member has the setting closed_books, but has not made its own copy of {books}, and \
-         has no archive job. Start one for that archive with: consortium archive URL --follow \
-         --dir MEMBER_DIR"
+        "this member cannot serve {books}, because it has no copy and no archive job. Start one \
+         with: consortium archive URL --follow --dir MEMBER_DIR"
     )]
 }

@@ -42,7 +42,7 @@ impl Duties for RecordsServices {
             ("closing", closed::needed_copies(member)),
             (
                 "book_copies",
-                closed::short_books(member, books, &self.book_copies),
+                closed::short_books(member, &self.book_copies),
             ),
         ];
 

@@ -35,9 +35,9 @@ impl Services for RecordsServices {}
 
 inventory::submit!(Registration(start));
 
-fn start(dir: &Path, config: &Config, genesis: &Genesis) -> Box<dyn Services> {
+fn start(dir: &Path, _: &Config, genesis: &Genesis) -> Box<dyn Services> {
     Box::new(RecordsServices {
-        books: ServedBooks::new(&config.closed_books, dir, genesis.chain()),
+        books: ServedBooks::new(dir, genesis.chain()),
         book_copies: BookCopies::default(),
     })
 }

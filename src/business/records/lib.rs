@@ -336,7 +336,11 @@ impl Application for Records {
         }
         // Each account has only a few requests, so all that have expired go at once.
         let requests = &mut spaces.requests;
-        requests.remove_if(draft, |request| request.expires_us <= block.timestamp_us);
+        requests.remove_if(draft, |request| {
+            // The consents to a request of an earlier format name no contents.
+            let is_outdated = request.examination.is_none() && rules.has(Feature::ExactClosings);
+            is_outdated || request.expires_us <= block.timestamp_us
+        });
         draft.expire(
             block.timestamp_us,
             count,

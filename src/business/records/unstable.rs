@@ -8,6 +8,7 @@ pub use super::encoding::declarations::{
     Admission, DECLARATIONS, DERIVED_MARK, Placement, is_for_programs,
 };
 pub use super::encoding::erasure_counts::{erasure_count_key, is_erasure_count, stated_erasures};
+pub use super::encoding::finished::FinishedWhen;
 pub use super::encoding::guards::guarded_acceptance;
 pub use super::encoding::numbers::{numbered_keys, split_open_key};
 pub use super::encoding::protections::{DeclaredGroup, Protection};

@@ -1,10 +1,11 @@
 //! The setting `finished`, which says when a record no longer has to change.
 //!
-//! It names only ordinary fields of the record itself. Every company can therefore check it before
+//! It names only ordinary fields of the record itself. The members can therefore check it before
 //! a closing, and the answer cannot change once the record is frozen.
 
 use std::fmt;
 
+use consortium_records::unstable::FinishedWhen;
 use serde_json::Value;
 
 /// The values that the fields of a finished record have. It is displayed in plain words.
@@ -22,6 +23,17 @@ impl Finished {
         };
         let mut fields = self.fields.iter();
         fields.all(|(name, values)| values.contains(&record[name]))
+    }
+
+    /// Returns the form in which the members check the condition.
+    pub(crate) fn declared(&self) -> FinishedWhen {
+        let fields = self
+            .fields
+            .iter()
+            .map(|(name, values)| (name.clone(), values.iter().map(Value::to_string).collect()));
+        FinishedWhen {
+            fields: fields.collect(),
+        }
     }
 }
 

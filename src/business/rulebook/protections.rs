@@ -7,6 +7,7 @@ use consortium_records::{Declarations, Who};
 
 use crate::book::Rulebook;
 use crate::field::{Field, Kind};
+use crate::finished::Finished;
 use crate::kind::has_kind;
 use crate::space::Space;
 use crate::unstable::private_inputs;
@@ -26,6 +27,7 @@ impl Rulebook {
                 is_own,
                 is_erasable: space.settings.is_forgettable,
                 groups: declared_groups(space),
+                finished: space.finished.as_ref().map(Finished::declared),
             };
             protections.push((space.prefix.clone(), protection));
 
@@ -33,7 +35,7 @@ impl Rulebook {
                 let protection = Protection {
                     is_own,
                     is_erasable: space.has_erasable_documents(),
-                    groups: Vec::new(),
+                    ..Protection::default()
                 };
                 protections.push((prefix.into(), protection));
             }
@@ -50,7 +52,9 @@ impl Rulebook {
     /// Returns whether a ledger that has adopted this rulebook before format 7 treats its records
     /// otherwise than the text says, until it adopts the text again.
     pub fn needs_protections(&self) -> bool {
-        !self.reference_counts().is_empty() || self.spaces.iter().any(Space::has_erasable_documents)
+        let mut spaces = self.spaces.iter();
+        !self.reference_counts().is_empty()
+            || spaces.any(|space| space.has_erasable_documents() || space.finished.is_some())
     }
 
     /// Returns whether no company but the owner of `space` can write, hold or rely on its records.

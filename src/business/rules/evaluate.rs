@@ -27,7 +27,7 @@ pub(crate) type Evaluated = Result<Value, Failure>;
 
 pub(crate) struct Evaluator<'a> {
     pub(crate) context: &'a mut dyn Context,
-    steps: &'a mut Steps,
+    pub(crate) steps: &'a mut Steps,
     pub(crate) heap: &'a mut Heap,
     /// The inputs that have been read. Each is read at most once for all the rules.
     inputs: [Option<Evaluated>; Input::ALL.len()],

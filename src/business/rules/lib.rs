@@ -31,6 +31,7 @@ mod inputs;
 mod json;
 mod lexer;
 mod mentions;
+mod needs;
 mod number;
 mod operands;
 mod outline;

@@ -134,6 +134,7 @@ fn a_sum_is_refused_if_its_table_lacks_a_closed_record_or_a_rejected_value() {
         rig.cli(&format!(r#"submit put invoices/{key} {{"cents":{cents}}}"#));
     }
     rig.cli("space close invoices/2026/ --archive books");
+    rig.forget_archives();
     rig.local("SELECT consortium.catch_up()");
 
     // The table that has followed the closing keeps its rows through a reload.

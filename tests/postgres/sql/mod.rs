@@ -63,6 +63,16 @@ fn with_rulebook(rulebook: &str) -> Option<Rig> {
 }
 
 impl Rig {
+    /// Makes the members forget where their closed books are, so that they no longer serve them.
+    fn forget_archives(&self) {
+        for member in crate::tables::MEMBERS {
+            let list = self.path(member).join("books.json");
+            if list.exists() {
+                std::fs::remove_file(list).unwrap();
+            }
+        }
+    }
+
     /// Runs a command whose arguments have no spaces. Bob signs, unless it names a key.
     fn cli(&self, line: &str) -> String {
         let mut args = Vec::from_iter(line.split(' '));

@@ -424,14 +424,15 @@ fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
     rig.shows(rejected, "|6|Grace");
 
     // The parts are closed only after their records have been dropped, to which every member must
-    // agree. No member serves the books.
-    for _ in 0..3 {
+    // agree. No member serves the books afterwards.
+    for _ in 0..4 {
         for name in rig.members_among(&MEMBERS) {
             let options = format!("--archive=books-{name} --dir={name} --as={name}");
             let close = ["space", "close", "invoices/old/"].into_iter();
             rig.done(&Vec::from_iter(close.chain(options.split(' '))));
         }
     }
+    rig.forget_archives();
     rig.alice("forget invoices/old/1 --archive books-alice");
     let erased = r#"5||{"contact": "forgotten"}|"#;
     rig.shows(rows, &format!("{erased}\n{erased}"));

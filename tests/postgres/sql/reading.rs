@@ -131,6 +131,7 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
     for closed in ["t/a/", "t/c/"] {
         rig.cli(&format!("space close {closed} --archive books"));
     }
+    rig.forget_archives();
     rig.cli("space remove u/ --vote");
     rig.cli("submit put u/2 unprotected");
     rig.cli("submit put u/3 unprotected");
@@ -143,7 +144,8 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
     rig.shows(&keys("fresh"), "t/b/1");
 
     // Only the new table lacks the closed records, but a check can compare them in neither.
-    let lacking = "SELECT name, state FROM ledger.spaces WHERE problem ~ 't/a/.*closed_books'";
+    let lacking =
+        "SELECT name, state FROM ledger.spaces WHERE problem ~ 't/a/.*consortium archive'";
     rig.shows(lacking, "fresh|incomplete");
     rig.wait_for_log("apply", "ledger.fresh lacks records");
     let (report, code) = rig.check();

@@ -48,12 +48,6 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
             &format!("certificate create --host localhost --dir {dir}"),
         );
     }
-    // The members that serve closed keys are the last ones that a client asks.
-    for dir in &MEMBERS[2..] {
-        let path = place.path(&format!("{dir}/member.toml"));
-        let settings = fs::read_to_string(&path).expect("the settings");
-        fs::write(path, format!("closed_books = \"../../books\"\n{settings}")).expect("written");
-    }
     issue(&place, "billing", "read:bills/,submit", "billing");
     issue(&place, "audit", "read", "audit");
     let _dev = Dev::start(&place, &[]);
@@ -207,13 +201,16 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
     for line in [
         "space create bills/old/ --writers everybody --as member-0",
         "submit put bills/old/a/1 paid",
-        "submit put bills/old/b/1 unserved",
         "submit put bills/private/old/1 erasable",
         "space close bills/old/a/ --archive books",
-        "space close bills/old/b/ --archive elsewhere",
         "space close bills/private/old/ --archive books",
     ] {
         done(place, &format!("--dir ledger {line}"));
+    }
+
+    // The members that still serve closed keys are the last ones that a client asks.
+    for dir in &MEMBERS[..2] {
+        fs::remove_file(place.path(&format!("{dir}/books.json"))).expect("a list of archives");
     }
 
     let billing = |line: &str| format!("{VERIFIED} billing.json {line}");
@@ -223,7 +220,6 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
     for (line, cause) in [
         ("get bills/old/a/2", "absent"),
         ("get bills/old/a/1 --certified", "closed: gets no proof"),
-        ("get bills/old/b/1", "closed"),
     ] {
         fails(place, &billing(line), 1, cause);
     }

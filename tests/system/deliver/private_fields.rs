@@ -152,13 +152,14 @@ fn a_closed_field_causes_a_warning_and_stops_no_other_record(ledger: &Ledger) {
     let set = &changes(ledger, "--prefix invoices/old/ --as bob")[1];
 
     // The fields are closed only after their records have been dropped.
-    for _ in 0..3 {
+    for _ in 0..4 {
         for name in ["alice", "bob"] {
             let line = format!("space close invoices/old/ --archive=books-{name} --as={name}");
             let dir = format!("--dir=ledger/{name}");
             place.done(&Vec::from_iter(line.split(' ').chain([&dir[..]])));
         }
     }
+    place.forget_archives();
 
     let from = format!("--from={}", set["sequence"]);
     let options = ["--as=bob", &from, "--", "tee", "-a", "late.jsonl"];

@@ -282,19 +282,15 @@ async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
     );
     assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
 
-    // The desk's copy loses the answer, but the question must not become a task again.
+    // The answer is closed, but the question must not become a task again.
     let answer = json!({"key": "1000", "fields": {"year": 2025}});
     act(&erp, "questions.answer", &answer).await.unwrap();
     world.run(
         "alice",
         "space close answers/2025/ --archive books --as alice",
     );
-    erp.until(
-        "/v1/spaces/answers/partial-records",
-        "/gaps/0/prefix",
-        json!("2025/"),
-    )
-    .await;
+    let answers = "/v1/spaces/answers/records?only=open";
+    erp.until(answers, "/count", json!(0)).await;
     let inbox = erp.get(INBOX).await.unwrap();
     assert_eq!(each(&inbox["items"], "key"), ["1001"]);
 

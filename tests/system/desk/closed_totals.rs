@@ -28,14 +28,9 @@ fields.status = { one_of = ["due", "paid"], default = "due" }
 actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
 "#;
 
-/// Starts one member, which serves the books in the empty directory `served`.
 fn start() -> World {
     let place = Place::new();
     place.found(&["--names", "alice"]);
-    let path = place.path("ledger/alice/member.toml");
-    let settings = fs::read_to_string(&path).unwrap();
-    fs::write(path, format!("closed_books = '../../served'\n{settings}")).unwrap();
-    fs::create_dir(place.path("served")).unwrap();
     fs::write(place.path("rulebook.toml"), RULEBOOK).unwrap();
 
     let dev = Dev::start(&place, &[]);
@@ -108,23 +103,24 @@ async fn a_total_is_checked_from_closed_books() {
     ] {
         run(world, &bill(order, year, 30));
     }
-    for prefix in ["bills/A/2026/", "bills/B/", "orders/B"] {
+    for prefix in ["bills/A/2026/", "bills/B/"] {
         run(world, &format!("space close {prefix} --archive books"));
     }
     world.run("alice", "archive books --dir ledger/alice");
+    fs::rename(world.place.path("books"), world.place.path("moved")).unwrap();
 
     // Without the book, the remaining bills must not count as the whole total.
     assert_eq!(audit(world, "bills/A/2027/1"), "not_checked");
-    assert_fails(world, "get bills/A/2027/1", "closed_books");
-    assert_fails(world, &bill("A", 2028, 10), "closed_books");
+    assert_fails(world, "get bills/A/2027/1", "no member serves");
+    assert_fails(world, &bill("A", 2028, 10), "no member serves");
 
     for key in ["bills/A/2027/1", "bills/B/2026/1", "orders/B"] {
         assert_eq!(
-            audit(world, &format!("{key} --archive books")),
+            audit(world, &format!("{key} --archive moved")),
             "met",
             "{key}"
         );
-        run(world, &format!("get {key} --archive books"));
+        run(world, &format!("get {key} --archive moved"));
     }
 
     let desk = world.desk("alice", "");
@@ -151,7 +147,7 @@ async fn a_total_is_checked_from_closed_books() {
         "{body}"
     );
 
-    fs::rename(world.place.path("books"), world.place.path("served")).unwrap();
+    fs::rename(world.place.path("moved"), world.place.path("books")).unwrap();
     consortium_testing::until_async("a checked record", async || {
         let list = erp.get(path).await.unwrap();
         let records = list["known_records"].as_array().unwrap();

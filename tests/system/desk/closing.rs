@@ -131,7 +131,7 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
     set_status(world, "mason", 2, "closed");
 
     // The owner asks. Only Sparks has something to decide, which its job leaves to its people.
-    operate(world, "mason", &format!("{CLOSE} --archive books"));
+    operate(world, "mason", CLOSE);
     assert!(!operate(world, "volt", "member pending").contains("defects/"));
     run_job(world, "sparks");
     let inbox = manager
@@ -149,9 +149,6 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
     let consent = format!("{path}/consent");
     let nothing = json!({});
     assert_eq!(problem(clerk.post(&consent, &nothing).await), "not_found");
-    set_status(world, "mason", 2, "open");
-    assert_eq!(problem(manager.post(&consent, &nothing).await), "rule");
-    set_status(world, "mason", 2, "closed");
     for (person, missing) in [(&manager, 1), (&manager, 1), (&director, 0)] {
         let decided = person.post(&consent, &nothing).await.unwrap();
         assert_eq!(decided["approvals_missing"], missing);
@@ -167,12 +164,6 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
         (all.len() == 4 && all.iter().all(|it| it["phase"] == "closed")).then_some(())
     });
 
-    // The archive that Mason has named for the records gets the other books too.
-    run_job(world, "mason");
-    for closing in closings(world) {
-        assert!(closing.to_string().contains("/books (mason)"), "{closing}");
-    }
-
     run_job(world, "sparks");
     world.run(
         "sparks",
@@ -183,7 +174,7 @@ async fn a_year_closes_with_one_step_at_each_company_that_has_written() {
 }
 
 #[tokio::test]
-async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_asks() {
+async fn a_closing_waits_for_an_unfinished_record_and_for_the_consent_of_a_desk() {
     let world = &World::with_rulebook(
         "edition = 2
         [spaces.bills]
@@ -200,7 +191,7 @@ async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_as
     for (key, is_paid, company) in [
         ("a", true, "bob"),
         ("b", false, "alice"),
-        ("c", true, "alice"),
+        ("c", true, "bob"),
     ] {
         let bill = json!({"paid": is_paid});
         world.run(
@@ -234,37 +225,40 @@ async fn a_closing_waits_for_a_refusal_an_unfinished_record_or_a_company_that_as
     let unpaid = "/v1/spaces/bills/record?key=b/1";
     erp.until(unpaid, "/actions/0/name", "pay".into()).await;
 
-    // An owner's program can freeze an unfinished record, but no job copies it.
+    // The members refuse an unfinished record, whichever program asks.
     let client = client_of(world, "alice");
-    for operation in [Operation::Close, Operation::AgreeToClosing] {
-        let bytes = operation("bills/b/".into()).to_bytes().unwrap();
-        client
-            .submit(bytes::Bytes::from(bytes), Wait::Durable)
-            .await
-            .unwrap();
-    }
-    for company in ["alice", "bob"] {
-        world.place.until("a job that objects", || {
-            run_job(world, company)
-                .contains("bills/b/1 is not finished")
-                .then_some(())
-        });
-    }
-    assert_eq!(closings(world)[0]["phase"], "copying");
-    erp.until(unpaid, "/actions", json!([])).await;
-    operate(world, "alice", "space close bills/b/ --cancel");
+    let close = Operation::Close("bills/b/".into()).to_bytes().unwrap();
+    let submitted = client
+        .submit(bytes::Bytes::from(close), Wait::Durable)
+        .await;
+    let result = submitted.unwrap().result.unwrap();
+    assert_eq!(result.value, "record bills/b/1 is not finished");
 
-    let settings = world.place.path("ledger/bob/member.toml");
-    let before = fs::read_to_string(&settings).unwrap();
-    fs::write(settings, format!("ask_before_closing = true\n{before}")).unwrap();
-    operate(world, "alice", "space close bills/c/ --archive books");
+    // A finished record no longer needs the one that it refers to.
+    world.run("bob", "submit set bills/b/1 paid:=true --as bob");
+    operate(world, "alice", "space close orders/");
+    operate(world, "alice", "space close orders/ --cancel");
+
+    // The job leaves the consent to the company, and the records stay until each has its copy.
+    operate(world, "alice", "space close bills/c/");
     let inbox = erp
         .until("/v1/inbox", "/closings/0/prefix", "c/".into())
         .await;
     run_job(world, "bob");
-    assert_eq!(closings(world)[0]["phase"], "copying");
+    assert!(closings(world).is_empty());
 
     let consent = format!("/v1/closings/{}/consent", text(&inbox["closings"][0]["id"]));
     erp.post(&consent, &json!({})).await.unwrap();
-    assert_eq!(closings(world)[0]["phase"], "closed");
+    assert_eq!(erp.get("/v1/inbox").await.unwrap()["closings"], json!([]));
+    run_job(world, "bob");
+    assert_eq!(closings(world)[0]["phase"], "copying");
+    world.place.until("a closed prefix", || {
+        for company in ["alice", "bob"] {
+            run_job(world, company);
+        }
+        (closings(world)[0]["phase"] == "closed").then_some(())
+    });
+
+    let bills = erp.get("/v1/spaces/bills/records").await.unwrap();
+    assert_eq!(bills["count"], 3);
 }

@@ -218,11 +218,12 @@ async fn a_list_that_would_lack_closed_records_is_refused() {
     let mut erp = desk.program("erp --write *");
     let note = |key| put("notes", key, 0, json!({"text": key, "amount": "5"}));
     erp.write(&[note("2025/1"), note("2026/1")]).await.unwrap();
-    let draft = a_running_desk_drops_closed_records(&world, &erp).await;
+    let draft = a_running_desk_keeps_closed_records(&world, &erp).await;
     world.run(
         "alice",
         "space close notes/2025/ --archive books --as alice",
     );
+    world.place.forget_archives();
 
     desk.restart();
     erp.url.clone_from(&desk.url);
@@ -266,7 +267,7 @@ async fn a_list_that_would_lack_closed_records_is_refused() {
 }
 
 /// Also erases a closed record, and returns a draft that had a copy of the erased value.
-async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Value {
+async fn a_running_desk_keeps_closed_records(world: &World, erp: &Caller) -> Value {
     let visit = |key| put("visits", key, 0, json!({"host": "alice", "guest": "Ada"}));
     erp.write(&[visit("2025/1"), visit("2025/10")])
         .await
@@ -287,9 +288,7 @@ async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Val
 
     let close = "space close visits/2025/ --archive books --as alice";
     world.run("alice", close);
-    let partial = "/v1/spaces/visits/partial-records";
-    let closed = erp.until(partial, "/gaps/0/prefix", "2025/".into()).await;
-    assert_eq!(closed["known_count"], 0, "{closed}");
+    erp.until(records, "/count", 2.into()).await;
 
     let cursor = erp.get("/v1/changes").await.unwrap()["cursor"].take();
     world.run("alice", "forget visits/2025/1 --as alice");
@@ -297,9 +296,6 @@ async fn a_running_desk_drops_closed_records(world: &World, erp: &Caller) -> Val
     erp.until(&feed, "/changes/0/erased_key", "2025/1".into())
         .await;
     erp.until(&path_of(&draft), "/terms", json!([])).await;
-    let list = erp.get(partial).await.unwrap();
-    assert_eq!(list["known_records"], json!([]));
-    assert_eq!(list["gaps"], closed["gaps"]);
     draft
 }
 

@@ -94,6 +94,7 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
     ] {
         world.run("alice", &format!("{line} --as alice"));
     }
+    world.place.forget_archives();
     let serial = r#"fields = { serial = "text","#;
     let with_colour = format!("{serial} colour = {{ type = 'text', optional = true }},");
     edit_rulebook(&world, serial, &with_colour);

@@ -198,8 +198,9 @@ def write_invoice(token: str, key: str) -> None:
     read = ["bin/consortium", "get", f"invoices/{key}", *offline]
     until("the archive has it", lambda: succeeds(*read))
 
-    books = member["member"].environment["CONSORTIUM_CLOSED_BOOKS"]
-    consortium(member["member"], f"verify --genesis /volume/member/genesis.json --archive {books}")
+    # The member serves closed books from the directory that its job has noted.
+    mount = member["archive"].spec["args"][1]
+    consortium(member["member"], f"verify --genesis /volume/member/genesis.json --archive {mount}")
 
 
 def check_archive_reports() -> None:

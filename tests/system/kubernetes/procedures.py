@@ -86,8 +86,8 @@ def close_books() -> None:
     perform("Close the books")
     for name in PARTNERS:
         outside(f"space close people/2026/ --archive {name}-books --dir {name}")
-    at_bob = ["bin/consortium", "get", "people/2026/0", "--dir", "bob"]
-    until("the members have dropped the keys", lambda: not succeeds(*at_bob))
+    show = "space show people/ -o json --dir bob"
+    until("the members have dropped the keys", lambda: '"closed"' in outside(show))
     assert consortium(alice, "get people/2026/0").strip() == "Lovelace"
 
     consortium(alice, "forget people/2026/0 --as alice")

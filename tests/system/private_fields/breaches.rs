@@ -104,10 +104,11 @@ async fn a_breach_lasts_until_it_is_corrected() {
     assert_refused(refused, "no reader in common");
 
     // An order was written before any of its bills, so it does not depend on them.
-    for name in ["alice", "bob", "carol"] {
+    for name in ["alice", "bob", "carol"].repeat(2) {
         let line = format!("space close bills/C/ --archive books-{name} --dir ledger/{name}");
         ledger.place.done(&Vec::from_iter(line.split(' ')));
     }
+    ledger.place.forget_archives();
     let fresh = ledger.identity("carol");
     assert_eq!(billed(&fresh, "orders/C").await, None);
     assert_eq!(fresh.record("orders/C").await["cap"], 100);

@@ -123,6 +123,7 @@ fn a_closed_record_can_be_erased(shell: &Shell) {
         assert_contains(&close(company), &["the erasable fields of invoices/old/"]);
     }
 
+    shell.place.forget_archives();
     let closed = format!("{parts} --archive books-alice");
     shell.says(&closed, 0, &["Eve"]);
     let forget = "forget invoices/old/2 --as alice";

@@ -319,6 +319,7 @@ async fn a_rule_that_has_lost_a_value_does_not_pass() {
         let line = format!("space close invoices/old/ --archive books-{name} --dir ledger/{name}");
         ledger.place.done(&Vec::from_iter(line.split(' ')));
     }
+    ledger.place.forget_archives();
 
     // Bob's earlier client has checked the record while it could.
     let bob = ledger.identity("bob");

@@ -316,15 +316,17 @@ fn archives_and_closed_books_give_the_same_proof(shell: &Shell) {
     proves("blocks");
 
     // Only a vote can close a record that is in breach.
-    let close = "space close invoices/ --no-copy --dir ledger/alice";
+    let close = "space close invoices/ --dir ledger/alice";
     shell.fails(close, 1, "not_finished: invoices/*in breach");
-    shell.run("space close invoices/ --no-copy --vote", 0);
-    shell.run(close, 0);
-    shell.run("space close invoices/ --no-copy --dir ledger/bob", 0);
+    shell.run("space close invoices/ --vote", 0);
+
+    // Only a member's own archive gets a book, so carol's starts afresh.
+    fs::remove_dir_all(shell.place.path("ledger/carol/databases")).expect("her job's files");
     shell.run(
         "space close invoices/ --archive books --dir ledger/carol",
         0,
     );
+    shell.place.forget_archives();
 
     // Without the blocks, a book has only the public records.
     let options = "invoices/2 --as bob --archive books --proof public";

@@ -372,15 +372,13 @@ fn advice(kind: Kind) -> &'static str {
     match kind {
         Kind::Lost | Kind::NotCopied => {
             "Check that the job may write to the archive, and list a member that serves the book \
-             with --api. One that keeps it in a bucket must set `closed_books`. Or copy the \
-             directory `books` from a keeper's archive. If the book is in another archive of this \
-             member, run `consortium space close PREFIX --archive URL` once. See \
-             docs/operate/books.md"
+             with --api. Or copy the directory `books` from a keeper's archive. If the book is in \
+             another archive of this member, run `consortium archive URL` once with that address. \
+             See docs/operate/books.md"
         }
         Kind::WithOtherMember => {
-            "List one of those members with --api. One that keeps the book in a bucket must set \
-             `closed_books`. Or copy the directory `books` from its archive to this one, without \
-             the objects named `keeper`. See docs/operate/books.md"
+            "List one of those members with --api. Or copy the directory `books` from its archive \
+             to this one, without the objects named `keeper`. See docs/operate/books.md"
         }
         Kind::WithFormerMember => {
             "Get that copy first: copy the directory `books` from that archive to this one, \
@@ -394,8 +392,8 @@ fn advice(kind: Kind) -> &'static str {
             "Check that the job can reach the archive and may delete there, and remove any lock"
         }
         Kind::BucketGone => {
-            "Create the bucket or container again, or name another archive with `consortium space \
-             close PREFIX --archive URL`. The job then repairs the copy"
+            "Create the bucket or container again, or start a job for another archive and run \
+             `consortium space close PREFIX --archive URL`. The job then repairs the copy"
         }
         Kind::OldVersions => OLD_VERSIONS_ADVICE,
         Kind::Incomplete => {
@@ -404,8 +402,8 @@ fn advice(kind: Kind) -> &'static str {
         }
         Kind::NotChecked => "Check the store, and the job's settings and credentials for it",
         Kind::UnknownArchive => {
-            "Erasures do not reach it. Run `consortium space close PREFIX --archive URL` once with \
-             its address, or with the job's archive if it no longer exists"
+            "Erasures do not reach it. Run `consortium archive URL` once with its address. If it \
+             no longer exists, run `consortium space close PREFIX --archive URL` with the job's"
         }
         Kind::OtherChain => {
             "This ledger never changes that directory of the archive. Delete it once the other \

@@ -89,9 +89,8 @@ fn findings(effect: &Effect) -> Vec<String> {
 
     if !effect.reading_spaces.is_empty() {
         let consequence = if is_closing {
-            "A write whose rule reads a closed key will be rejected. A record whose private rule \
-             reads one gives no value and no task until a member sets closed_books in member.toml \
-             to its archive."
+            "The members refuse the closing while one of their open records needs a key under the \
+             prefix. Afterwards, a write whose rule reads a closed key will be rejected."
         } else {
             "They may then reach other conclusions."
         };

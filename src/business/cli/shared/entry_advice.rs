@@ -83,8 +83,8 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             what,
             "if only another company can read the value, ask it to make the write, or use \
              `consortium agreement propose --with COMPANY`. If the value is closed, have a member \
-             set closed_books in member.toml and run `consortium archive`. If it has not arrived \
-             yet, try again. If it was erased, write it again first",
+             run `consortium archive`. If it has not arrived yet, try again. If it was erased, \
+             write it again first",
         ),
         Error::Record { .. } => Failure::refused(
             ErrorName::InvalidRecord,

@@ -163,9 +163,9 @@ impl Remarks {
             return Some(Failure::refused(
                 ErrorName::RecordUnchecked,
                 terminal::line(&format!("{record} is {message}")),
-                "if the missing value is closed, read with --archive URL, or set closed_books in \
-                 member.toml and run `consortium archive`. If it is lost, check the record, which \
-                 -o json shows as `disputed`, and put it again",
+                "if the missing value is closed, read with --archive URL, or have a member run \
+                 `consortium archive`. If it is lost, check the record, which -o json \
+                 shows as `disputed`, and put it again",
             ));
         }
         Some(Failure::violation(

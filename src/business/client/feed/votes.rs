@@ -107,6 +107,7 @@ fn may_change(moved: &[u8], interest: &Interest) -> bool {
         | Operation::Close(_)
         | Operation::ConfirmClosing { .. }
         | Operation::AgreeToClosing(_)
+        | Operation::AdvanceClosing { .. }
         | Operation::CancelClosing(_) => false,
         _ => true,
     }

@@ -170,7 +170,7 @@ impl Desk {
         if has_unchecked_rows {
             problems.insert(format!(
                 "tasks may be missing, because some records of {} cannot be checked. If their \
-                 rules read closed records, a member must set closed_books",
+                 rules read closed records, a member must have their book",
                 space.name
             ));
         }

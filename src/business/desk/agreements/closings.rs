@@ -43,14 +43,18 @@ struct Cached {
 struct Waiting {
     prefix: Bytes,
     asked_by: Stamp,
+    /// The digest that a consent names.
+    contents: Digest,
     is_frozen: bool,
     expires_us: Option<u64>,
 }
 
 impl Waiting {
+    /// Returns `None` if no person has to decide, or the records are still being examined.
     fn of(matter: Matter) -> Option<Self> {
         if let Matter::ClosingRequest(request) = matter {
             return Some(Self {
+                contents: request.contents()?,
                 prefix: request.prefix,
                 asked_by: request.requested_by,
                 is_frozen: false,
@@ -60,7 +64,11 @@ impl Waiting {
         let Matter::Closing(closing) = matter else {
             return None;
         };
+        if !is_voted(&closing.closed_by) {
+            return None;
+        }
         Some(Self {
+            contents: closing.content?,
             prefix: closing.prefix,
             asked_by: closing.closed_by,
             is_frozen: true,
@@ -73,6 +81,7 @@ impl Waiting {
         sha256(&[
             b"closing",
             &self.asked_by.time_us.to_le_bytes(),
+            self.contents.as_bytes(),
             &self.prefix,
         ])
     }
@@ -193,7 +202,10 @@ impl Desk {
         if approvals_missing > 0 {
             self.save_approvals(&id, approvals).await?;
         } else {
-            let consent = Operation::AgreeToClosing(closing.prefix);
+            let consent = Operation::AdvanceClosing {
+                prefix: closing.prefix,
+                consent: Some(closing.contents),
+            };
             self.answer_closing(&consent, &approvals.by, &book).await?;
         }
         Ok(ClosingDecided { approvals_missing })
@@ -207,9 +219,7 @@ impl Desk {
         let book = self.mirror.book();
         let closing = self.find_closing(caller, &book, id).await?;
         if closing.is_frozen {
-            return Err(
-                Code::Closed.because("the records are frozen, so ask their owner to cancel")
-            );
+            return Err(Code::Closed.because("the members have voted for this closing"));
         }
 
         self.confirm(caller)?;

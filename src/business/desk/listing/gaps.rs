@@ -89,7 +89,7 @@ pub(super) fn refuse(gaps: &[Gap], partial_route: &str) -> Result<(), Problem> {
     };
 
     let narrower = if gap.reason == Lack::Closed {
-        "add only=open, have a member serve them with closed_books"
+        "add only=open, have a member repair its archive"
     } else {
         "filter them out"
     };

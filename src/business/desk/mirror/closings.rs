@@ -67,7 +67,7 @@ impl LocalCopy {
             {
                 findings.insert(format!(
                     "some records of '{}' cannot be checked, because no member serves closed \
-                     books such as '{}'. Set closed_books at a member",
+                     books such as '{}'. Check the `archive` jobs of the members",
                     space.name,
                     prefix.escape_ascii()
                 ));

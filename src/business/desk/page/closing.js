@@ -35,7 +35,7 @@ function consequences({ records, is_complete, reading_spaces, agreements }) {
     ["Records to close: ", number(records)],
     "They move to the archives with their private fields and documents. Erasable fields stay.",
     "Nobody can ever change them again, or add a record with such a key.",
-    "Your consent also covers what changes until the last company has consented.",
+    "If one of them changes before the last company has consented, the request ends.",
     reading_spaces.length > 0 && [
       "The rules of ",
       words(reading_spaces.map(spaceLabel).join(", ")),

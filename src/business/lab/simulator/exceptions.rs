@@ -53,17 +53,6 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Limit(Limit::ReadersKeepValues),
     },
     Exception {
-        name: "lost-input-locks-a-record",
-        symptoms: &[Uncheckable, CopyLacks, ValidRefused, Stuck],
-        when: &[&[LostInput]],
-        reason: Reason::Fault {
-            cause: "An honest record has no value and no task if its private rule needs a value \
-                    that was removed by a vote, or is in an unserved book.",
-            remedy: "A vote spares the records that other companies hold, and members always serve \
-                     their books.",
-        },
-    },
-    Exception {
         name: "desk-plans-with-a-replaced-rulebook",
         symptoms: &[ValidRefused],
         when: &[&[Via(Interface::Desk)], &[JustRevised]],
@@ -71,15 +60,6 @@ const EXCEPTIONS: &[Exception] = &[
             cause: "A desk plans a write with the rulebook of its copy, which may just have been \
                     replaced, and the client then refuses the plan.",
             remedy: "One path plans every write, from facts that it reads once.",
-        },
-    },
-    Exception {
-        name: "closing-blocks-other-records",
-        symptoms: &[ValidRefused],
-        when: &[&[Closing]],
-        reason: Reason::Fault {
-            cause: "A closing of `1` also takes `10`, and can take records that a total needs.",
-            remedy: "A closing takes whole segments of keys, and members always serve its book.",
         },
     },
     Exception {

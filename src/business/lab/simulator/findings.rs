@@ -44,6 +44,10 @@ pub(crate) enum Symptom {
     FixedFieldChanged,
     /// A prefix without any record was closed.
     EmptyClosing,
+    /// A closing can take other records than those to which a company has consented.
+    UnagreedClosing,
+    /// A list or an export is different after a closing.
+    ClosingChangedAnswer,
     /// A private field got a value without the signature of one of its readers.
     StrangerWrote,
     /// A space has changed without a rulebook, a key outside the rulebook has got a value, an
@@ -100,6 +104,7 @@ impl Symptom {
             | Self::StrangerWrote => "model",
             Self::PartnerOverruled => "partners",
             Self::Bypassed => "rulebook",
+            Self::UnagreedClosing | Self::ClosingChangedAnswer => "closings",
             Self::CopyLacks | Self::CopyDiffers => "copies",
             Self::ExecutedTwice
             | Self::LostUpdate
@@ -157,8 +162,6 @@ pub(crate) enum Fact {
     Burst,
     /// The record's history is limited.
     HistoryLimited,
-    /// A private rule needs a value that is removed, or in an unserved book.
-    LostInput,
     Erased,
 
     Closing,

@@ -85,10 +85,20 @@ impl Bookkeepers {
             return Some(Operation::CancelClosing(prefix.clone()));
         }
 
-        if let Some(prefix) = requested
-            && self.rng.per_mille(700)
+        // From format 7, a write ends the request, which most of them must survive.
+        if let Some(request) = &request
+            && self.rng.per_mille(if request.contents().is_some() {
+                980
+            } else {
+                700
+            })
         {
-            return Some(Operation::AgreeToClosing(prefix.clone()));
+            let prefix = request.prefix.clone();
+            let consent = request.contents();
+            if consent.is_none() {
+                return Some(Operation::AgreeToClosing(prefix));
+            }
+            return Some(Operation::AdvanceClosing { prefix, consent });
         }
 
         if let Some(closing) = waiting

@@ -13,7 +13,7 @@ use consortium_application::{Reader, Signer, Signers, kv};
 use consortium_blocks::Feature;
 use consortium_crypto::Digest;
 use consortium_records::closed::{PageId, Source};
-use consortium_records::{Closing, Entry, Phase, Query, Range, Version};
+use consortium_records::{Closing, Entry, Operation, Phase, Query, Range, Version};
 use consortium_replica::Execute;
 use consortium_sim::{ExecutedBlock, Findings};
 
@@ -35,6 +35,8 @@ struct Book {
 pub(crate) struct Books {
     books: BTreeMap<(Bytes, u64), Book>,
     pages: BTreeMap<Digest, Bytes>,
+    /// The heights at which each company has sent a consent for a prefix, from format 7.
+    consents: BTreeMap<Bytes, BTreeSet<(u64, String)>>,
 }
 
 impl Books {
@@ -54,13 +56,15 @@ impl Books {
             findings.count("closings cancelled");
         }
 
+        self.note_consents(block);
         let needs_consent = block.signers.rules().has(Feature::AgreedClosings);
         for closing in &all.closings {
             if needs_consent && closing.closed_by.height == height.0 {
-                if !closing.confirmations.is_empty() {
+                let consenting = self.consenting(closing);
+                if !consenting.is_empty() {
                     findings.count("closings frozen by agreement");
                 }
-                let verdict = judge_consent(&source, closing, &block.signers);
+                let verdict = judge_consent(&source, closing, &consenting, &block.signers);
                 verdicts.push((closing.prefix.clone(), verdict));
             }
         }
@@ -192,6 +196,29 @@ impl Books {
         verdicts
     }
 
+    fn note_consents(&mut self, block: &Execute) {
+        for (index, operation) in block.operations.iter().enumerate() {
+            if let Ok(Operation::AdvanceClosing { prefix, consent }) =
+                Operation::from_bytes(operation)
+                && let Some((company, _)) = block.signers.of(index).member().zip(consent)
+            {
+                let consents = self.consents.entry(prefix).or_default();
+                consents.insert((block.height.0, company.to_owned()));
+            }
+        }
+    }
+
+    /// Returns the companies that have consented to `closing`, each with the height of that.
+    /// Before format 7, a consent covered later writes too.
+    fn consenting(&self, closing: &Closing) -> Vec<(u64, String)> {
+        let height = closing.closed_by.height;
+        let sent = self.consents.get(&closing.prefix).into_iter().flatten();
+        let sent = sent.filter(|(sent_at, _)| *sent_at <= height).cloned();
+        let confirmed = closing.confirmations.iter();
+        sent.chain(confirmed.map(|confirmation| (height, confirmation.member.clone())))
+            .collect()
+    }
+
     /// Returns whether no member has been seen dropping `closing`.
     fn is_waiting(&self, closing: &Closing) -> bool {
         let name = (closing.prefix.clone(), closing.closed_by.height);
@@ -199,8 +226,13 @@ impl Books {
     }
 }
 
-/// Checks that the members whose entries `closing` has just frozen have agreed to that.
-fn judge_consent(source: &Source, closing: &Closing, signers: &Signers) -> Verdict {
+/// Checks that the members whose entries `closing` has just frozen agreed after the last write.
+fn judge_consent(
+    source: &Source,
+    closing: &Closing,
+    consenting: &[(u64, String)],
+    signers: &Signers,
+) -> Verdict {
     let answer = source.answer(
         &Query::List(Range::of(closing.prefix.clone()), None),
         &|_| None,
@@ -209,10 +241,11 @@ fn judge_consent(source: &Source, closing: &Closing, signers: &Signers) -> Verdi
     // Dropping can begin in the same block, in which case `judge` reports what is missing.
     let entries = answer.map(|answer| answer.entries).unwrap_or_default();
     let versions = entries.iter().filter_map(|entry| entry.version.as_ref());
+    let written_at = versions.clone().map(|version| version.height).max();
     for writer in versions.flat_map(Version::signers) {
-        let mut confirmations = closing.confirmations.iter();
+        let mut consents = consenting.iter();
         let has_agreed = closing.closed_by.signer.as_deref() == Some(writer)
-            || confirmations.any(|confirmation| confirmation.member == writer);
+            || consents.any(|(height, company)| company == writer && Some(*height) >= written_at);
         if signers.is_member(writer) && !has_agreed {
             return Err(format!("is frozen without the consent of {writer}"));
         }

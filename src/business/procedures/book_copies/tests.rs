@@ -192,21 +192,21 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     fs::write(folder.join("index"), "a part").unwrap();
     assert_eq!(scene.absences("moved"), [Absence::Incomplete]);
 
-    // The member serves the rebuilt book once it knows where that is, but no ordinary reads.
+    // The member serves the rebuilt book once it knows where that is.
     let genesis = scene.ledger.need_genesis().unwrap();
     let members = scene.ledger.records_asks();
     let pages = || members.closed_pages(b"p/", b"", |pages| Ok(pages.len()));
     let refusal = pages().await.unwrap_err();
     assert!(refusal.to_string().contains("are closed"), "{refusal}");
     let address = target.to_str().unwrap();
-    locations::remember(&scene.running.dir(0), &genesis.chain(), b"year/", address).unwrap();
+    locations::remember(&scene.running.dir(0), &genesis.chain(), address).unwrap();
     assert!(pages().await.unwrap() > 0);
 
     let trust = scene.ledger.trust().unwrap();
     let read = members
         .query(Query::Get("p/kept".into(), None), trust)
         .await;
-    assert!(read.unwrap_err().to_string().contains("are closed"));
+    assert_eq!(read.unwrap().answer.entries[0].key, "p/kept");
 
     let check = |anchor| Book::of(&books, genesis, b"p/", anchor);
     let book = members.anchor(b"p/", trust, check).await.unwrap();

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait as Until};
-use consortium_crypto::SecretKey;
+use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{Act, Done};
-use consortium_records::{Code, Operation};
+use consortium_records::{ClosingRequest, Code, Operation};
 
 use super::{AccessError, Close, Error, Event, Member, OpenBallot, Signers, reader};
 use crate::effects::{self, Effect};
@@ -16,6 +16,7 @@ use crate::votes;
 impl<S: Signers> Close<'_, S> {
     /// Reports the effect of the closing, and finds out whether it would close any records.
     pub(super) async fn review(&mut self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
+        self.state.reviewed_height = self.height;
         let effect = effects::of_closing(self.ledger, &self.state.options.prefix).await?;
         self.state.has_no_records = self.would_close_nothing(&effect).await?;
         report(Event::Effect(Box::new(effect)));
@@ -47,55 +48,24 @@ impl<S: Signers> Close<'_, S> {
         Operation::Close(prefix)
     }
 
-    /// Asks for the closing or for its cancellation, and notes whom the ledger still waits for.
-    async fn request(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
+    /// Asks for the closing or for its cancellation.
+    pub(super) async fn request(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
         let submitted = self.submit(secret, &self.operation()).await;
-        let submitted = submitted.map_err(|error| self.explain_denial(error))?;
-
-        // This text is part of the certified result, so it cannot change.
-        let result = submitted
-            .result
-            .map(|result| result.value)
-            .unwrap_or_default();
-        self.state.awaited_owners = match result.strip_prefix("waiting for ") {
-            Some(names) => names.split(',').map(str::to_owned).collect(),
-            None => Vec::new(),
-        };
-        Ok(())
+        submitted
+            .map(drop)
+            .map_err(|error| self.explain_denial(error))
     }
 
-    pub(super) async fn freeze(
-        &mut self,
-        secret: SecretKey,
-        report: Reporter<'_, Event>,
-    ) -> Result<(), Error<S::Error>> {
+    pub(super) async fn freeze(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
         match self.request(secret).await {
             // An `archive` job may have begun this closing, which the next observation shows.
-            Err(Error::Rejected(rejection)) if rejection.code() == Some(Code::Closed) => {}
-            result => result?,
+            Err(Error::Rejected(rejection)) if rejection.code() == Some(Code::Closed) => Ok(()),
+            result => result,
         }
-
-        // A joint owner's run may end here, and its job must know where the copy belongs.
-        if self.state.notes_archive() && !self.state.awaited_owners.is_empty() {
-            self.note_archive(report)?;
-        }
-        Ok(())
     }
 
-    /// Asks for the cancellation. Only its result shows whether joint owners had approvals for it.
-    pub(super) async fn cancel(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
-        let may_find_nothing = self.state.closing.is_none() && self.state.request.is_none();
-        match self.request(secret).await {
-            Ok(()) => self.state.has_cancelled_approvals = may_find_nothing,
-            Err(Error::Rejected(rejection))
-                if may_find_nothing && rejection.code() == Some(Code::NoSpace) => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-
-    /// Finds the ballot and the joint owners' approvals through which the prefix may yet be closed.
-    pub(super) async fn read_proposals(&mut self) -> Result<(), Error<S::Error>> {
+    /// Finds the ballot through which the prefix may yet be closed.
+    pub(super) async fn read_ballot(&mut self) -> Result<(), Error<S::Error>> {
         let open = match self.ledger.ballots(false).await {
             Ok(open) => open,
             // An owner whose credential is limited to its prefix must still be able to cancel.
@@ -119,14 +89,6 @@ impl<S: Signers> Close<'_, S> {
                 .map(|member| member.name)
                 .collect(),
         });
-
-        let Some(space) = &self.space else {
-            return Ok(());
-        };
-        let mut requests = open.owner_requests;
-        requests.retain(|request| request.prefix == hex::encode(&space.prefix));
-        let owners = Vec::from_iter(requests.into_iter().flat_map(|request| request.asked_by));
-        self.state.approvals = (!owners.is_empty()).then(|| (space.prefix.clone(), owners));
         Ok(())
     }
 
@@ -157,12 +119,44 @@ impl<S: Signers> Close<'_, S> {
         Ok(())
     }
 
-    /// Agrees to the waiting request as `member`.
-    pub(super) async fn agree(&mut self, member: &Member) -> Result<(), Error<S::Error>> {
-        let operation = Operation::AgreeToClosing(self.state.options.prefix.clone());
-        self.submit(votes::identity(&member.dir)?, &operation)
-            .await?;
+    /// Has the members examine the remaining records, and notice an awaited company that has left.
+    pub(super) async fn advance_request(&mut self) -> Result<(), Error<S::Error>> {
+        let secret = match self.state.options.members.first() {
+            Some(member) => votes::identity(&member.dir)?,
+            None => self.owner_key()?,
+        };
+        while self.answer_request(secret.clone(), None).await? {}
         Ok(())
+    }
+
+    /// Consents to the contents of the waiting request.
+    pub(super) async fn agree(&mut self, secret: SecretKey) -> Result<(), Error<S::Error>> {
+        let request = self.state.request.as_ref();
+        let contents = request.and_then(ClosingRequest::contents);
+        self.answer_request(secret, contents).await.map(drop)
+    }
+
+    /// Advances the request, and returns whether records are left to examine.
+    async fn answer_request(
+        &mut self,
+        secret: SecretKey,
+        consent: Option<Digest>,
+    ) -> Result<bool, Error<S::Error>> {
+        let prefix = self.state.options.prefix.clone();
+        let operation = Operation::AdvanceClosing { prefix, consent };
+        match self.submit(secret, &operation).await {
+            // This text is part of the certified result, so it cannot change.
+            Ok(submitted) => Ok(submitted
+                .result
+                .is_some_and(|result| result.value == "examining")),
+            // The next observation shows that the request has been frozen or has ended.
+            Err(Error::Rejected(rejection))
+                if matches!(rejection.code(), Some(Code::Closed | Code::NoSpace)) =>
+            {
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Tells the ledger that `member` agrees, and where its copy is.
@@ -186,6 +180,17 @@ impl<S: Signers> Close<'_, S> {
         secret: SecretKey,
         operation: &Operation,
     ) -> Result<Submitted, Error<S::Error>> {
+        let is_consent = matches!(
+            operation,
+            Operation::AdvanceClosing {
+                consent: Some(_),
+                ..
+            }
+        );
+        let examines = matches!(
+            operation,
+            Operation::Close(_) | Operation::AdvanceClosing { .. }
+        );
         let operation = encode(operation)?;
         let client = self
             .ledger
@@ -195,6 +200,17 @@ impl<S: Signers> Close<'_, S> {
         let submitted = client.submit(operation.clone(), Until::Durable).await;
         let submitted = submitted.map_err(|error| AccessError::Request(error.into()))?;
         self.height = self.height.max(submitted.height);
+
+        if let Some(result) = &submitted.result
+            && result.code == Code::Unmet as u16
+            && examines
+        {
+            if is_consent {
+                return Err(Error::Changed);
+            }
+            let reason = result.value.clone();
+            return Err(Error::Needed { reason });
+        }
 
         let judged = judge(&client, &operation, &submitted).await;
         judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))?;

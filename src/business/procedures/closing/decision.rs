@@ -1,11 +1,11 @@
 //! Decides the next step of a closing, without I/O.
 
 use bytes::Bytes;
+use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_records::{Closing, ClosingRequest, Operation, Phase, Who};
 
 use super::{Error, History, Member, Next, Options, Unfinished, is_voted, location_of};
-use crate::upgrade::NeedsUpgrade;
 
 #[derive(Clone, Debug)]
 pub struct State {
@@ -22,8 +22,8 @@ pub struct State {
     pub(super) has_no_records: bool,
     /// Whether this run's vote has left its ballot open.
     pub(super) is_ballot_open: bool,
-    /// The joint owners that had not asked for the closing when this run last did.
-    pub(super) awaited_owners: Vec<String>,
+    /// The height of a state that was no newer than the one whose effect this run has reported.
+    pub(super) reviewed_height: Height,
     /// The real location of the archive.
     pub(super) location: Option<String>,
     /// Whether the members' last response was older than a block that this run knows.
@@ -37,10 +37,8 @@ pub struct State {
     pub(super) unfinished: Option<Unfinished>,
     /// The ballot for the closing that a cancellation has found.
     pub(super) closing_ballot: Option<OpenBallot>,
-    /// The prefix of the space, and the joint owners that wait there with some operation.
-    pub(super) approvals: Option<(Bytes, Vec<String>)>,
-    /// Whether this run has ended joint owners' approvals for the closing.
-    pub(super) has_cancelled_approvals: bool,
+    /// Whether the prefix could also cover longer names, as `2026/1` does `2026/10`.
+    pub(super) ends_inside_segment: bool,
 }
 
 /// A ballot that closes the prefix if it passes.
@@ -59,14 +57,16 @@ pub enum Step {
     Freeze {
         owner: String,
     },
-    /// Asks for the same as a further joint owner.
-    FreezeAs(Member),
     /// Votes for the closing, or for its cancellation.
     Vote,
-    /// Records the archive in the members' directories, so that their jobs look after the book.
+    /// Records the archive in the members' directories, so that they serve the book.
     NoteArchive,
-    /// Agrees to the waiting request.
+    /// Has the members examine the rest of the waiting request's records.
+    Advance,
+    /// Consents to the contents of the waiting request.
     Agree(Member),
+    /// Does the same with the chosen key, in a run without members.
+    AgreeWithKey,
     /// Lets the ledger fix the closed pages.
     Seal,
     /// Marks the copy as this member's.
@@ -98,9 +98,9 @@ pub enum Wait {
 pub enum Outcome {
     /// A dry run has reported the effect.
     Reviewed,
-    /// Nothing changes until other members have voted, or these joint `owners` have asked too.
-    WaitingForApproval { owners: Vec<String> },
-    /// Nothing is frozen until the other writers have agreed.
+    /// Nothing changes until other members have voted.
+    WaitingForBallot,
+    /// Nothing is frozen until the other owners and writers have agreed.
     WaitingForWriters(Box<ClosingRequest>),
     /// The entries stay on the members until others have confirmed.
     WaitingForMembers(Box<Closing>),
@@ -122,7 +122,7 @@ impl State {
             is_writable: false,
             has_no_records: false,
             is_ballot_open: false,
-            awaited_owners: Vec::new(),
+            reviewed_height: Height(0),
             location: None,
             is_behind: false,
             is_cancelled: false,
@@ -130,8 +130,7 @@ impl State {
             open_records: None,
             unfinished: None,
             closing_ballot: None,
-            approvals: None,
-            has_cancelled_approvals: false,
+            ends_inside_segment: false,
         }
     }
 
@@ -159,13 +158,15 @@ impl State {
         Some(location_of(self.location.as_ref()?, &member.name))
     }
 
-    /// Returns whether the ledger already has what `member` would confirm.
-    fn has_confirmed(&self, closing: &Closing, member: &Member) -> bool {
-        let location = self.location_for(member);
-        let only_agrees = location.is_none() && !self.options.withdraws_copies;
-        closing.confirmations.iter().any(|confirmation| {
-            confirmation.member == member.name && (only_agrees || confirmation.location == location)
-        })
+    /// Returns whether `member` has something to confirm. Without a copy, it only consents to a
+    /// closing for which no writer was asked, so that its job goes ahead.
+    fn must_confirm(&self, closing: &Closing, member: &Member) -> bool {
+        let mut confirmations = closing.confirmations.iter();
+        let earlier = confirmations.find(|confirmation| confirmation.member == member.name);
+        match self.location_for(member) {
+            Some(location) => earlier.is_none_or(|earlier| earlier.location != Some(location)),
+            None => earlier.is_none() && is_voted(&closing.closed_by),
+        }
     }
 
     /// Returns whether the run is about to ask for the closing, or to agree to it for a member that
@@ -177,22 +178,35 @@ impl State {
                 let mut confirmations = closing.confirmations.iter();
                 confirmations.any(|confirmation| confirmation.member == member.name)
             };
-            return closing.phase < Phase::Dropping && !members.all(has_agreed);
+            return is_voted(&closing.closed_by)
+                && closing.phase < Phase::Dropping
+                && !members.all(has_agreed);
         }
 
-        match &self.request {
-            Some(request) if !self.options.is_by_vote => {
-                members.any(|member| !request.agreed.contains(&member.name))
-            }
-            Some(_) | None => true,
+        match self.own_request() {
+            Some(request) => members.any(|member| request.awaited.contains(&member.name)),
+            None => true,
         }
+    }
+
+    /// Returns the request, unless this run's vote is to take its place.
+    fn own_request(&self) -> Option<&ClosingRequest> {
+        self.request.as_ref().filter(|request| {
+            let is_same_vote =
+                is_voted(&request.requested_by) && request.prefix == self.options.prefix;
+            !self.options.is_by_vote || is_same_vote
+        })
     }
 
     /// Returns whether a vote decides on the closing, or it is too late to object.
     fn is_decided(&self) -> bool {
         match &self.closing {
             Some(closing) => is_voted(&closing.closed_by) || closing.phase >= Phase::Dropping,
-            None => self.options.is_by_vote,
+            None => {
+                let request = self.request.as_ref();
+                self.options.is_by_vote
+                    || request.is_some_and(|request| is_voted(&request.requested_by))
+            }
         }
     }
 
@@ -222,7 +236,7 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
     // On any format, a run can still verify or repair the copy of records that are dropped.
     let phase = state.closing.as_ref().map(|closing| closing.phase);
     if !state.is_writable && phase < Some(Phase::Dropping) {
-        return Err(NeedsUpgrade.into());
+        return Err(Error::NeedsUpgrade);
     }
 
     if options.is_cancellation {
@@ -247,12 +261,10 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
         return Ok(Next::Done(Outcome::Reviewed));
     }
 
-    let closing = match (&state.closing, &state.request) {
+    let closing = match (&state.closing, state.own_request()) {
         (Some(closing), _) => closing,
-        (None, Some(request)) if !options.is_by_vote => {
-            return Ok(while_requested(state, request, history));
-        }
-        (None, _) => return Ok(before_closing(state, history)),
+        (None, Some(request)) => return while_requested(state, request, history),
+        (None, None) => return before_closing(state, history),
     };
     if closing.phase == Phase::Sealing {
         return Ok(Next::Step(Step::Seal));
@@ -294,6 +306,9 @@ fn check_prefix<E>(state: &State) -> Result<(), Error<E>> {
     if let Some(space) = state.hiding_space.clone() {
         return Err(Error::HiddenName { space });
     }
+    if state.ends_inside_segment {
+        return Err(Error::InsideSegment { prefix });
+    }
 
     // A vote ends the requests that it overlaps.
     if let Some(request) = &state.request
@@ -318,48 +333,64 @@ fn check_records_dropped<E>(state: &State) -> Result<(), Error<E>> {
     Err(Error::OpenRecords { records })
 }
 
-fn before_closing(state: &State, history: &History) -> Next {
-    let options = &state.options;
-    let request = if options.is_by_vote {
+fn before_closing<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
+    let request = if state.options.is_by_vote {
         Step::Vote
     } else {
         let owner = state.first_owner();
         Step::Freeze { owner }
     };
     if !history.has_taken(&request) {
-        return Next::Step(request);
+        return Ok(Next::Step(request));
     }
 
-    for member in &options.members {
-        let step = Step::FreezeAs(member.clone());
-        let is_awaited = state.awaited_owners.contains(&member.name);
-        if options.is_test_ledger && is_awaited && !history.has_taken(&step) {
-            return Next::Step(step);
-        }
+    if state.options.is_by_vote {
+        return Ok(Next::Done(Outcome::WaitingForBallot));
     }
-
-    let owners = state.awaited_owners.clone();
-    Next::Done(Outcome::WaitingForApproval { owners })
+    Err(Error::Cancelled)
 }
 
-fn while_requested(state: &State, request: &ClosingRequest, history: &History) -> Next {
-    // A member's job can begin to copy as soon as the member has agreed.
-    if state.notes_archive() && !history.has_taken(&Step::NoteArchive) {
-        return Next::Step(Step::NoteArchive);
+fn while_requested<E>(
+    state: &State,
+    request: &ClosingRequest,
+    history: &History,
+) -> Result<Next, Error<E>> {
+    if request.contents().is_none() {
+        // Only a new request can be unexamined after that step.
+        if history.has_taken(&Step::Advance) {
+            return Err(Error::Cancelled);
+        }
+        return Ok(Next::Step(Step::Advance));
     }
 
-    let mut members = state.options.members.iter();
-    if let Some(member) = members.find(|member| !request.agreed.contains(&member.name)) {
-        return Next::Step(Step::Agree(member.clone()));
+    let members = &state.options.members;
+    let awaited = members
+        .iter()
+        .filter(|member| request.awaited.contains(&member.name));
+    let mut consents = Vec::from_iter(awaited.cloned().map(Step::Agree));
+
+    if members.is_empty() {
+        consents.push(Step::AgreeWithKey);
     }
 
-    // A repeated agreement makes the ledger notice that an awaited writer has left.
-    if let Some(member) = state.options.members.first()
-        && !history.has_taken(&Step::Agree(member.clone()))
+    if let Some(consent) = consents.into_iter().find(|step| !history.has_taken(step)) {
+        if !history.has_taken(&Step::Review) {
+            return Ok(Next::Step(Step::Review));
+        }
+        if request.written_height() > state.reviewed_height.0 {
+            return Err(Error::Changed);
+        }
+        return Ok(Next::Step(consent));
+    }
+
+    // Only an operation makes the ledger notice that an awaited company has left.
+    let has_agreed = |member: &Member| history.has_taken(&Step::Agree(member.clone()));
+    if !members.is_empty() && !members.iter().any(has_agreed) && !history.has_taken(&Step::Advance)
     {
-        return Next::Step(Step::Agree(member.clone()));
+        return Ok(Next::Step(Step::Advance));
     }
-    Next::Done(Outcome::WaitingForWriters(Box::new(request.clone())))
+    let request = Box::new(request.clone());
+    Ok(Next::Done(Outcome::WaitingForWriters(request)))
 }
 
 fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
@@ -373,7 +404,10 @@ fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
         (Some(closing), _) => (&closing.prefix, closing.phase >= Phase::Dropping),
         (None, Some(request)) => (&request.prefix, false),
         (None, None) if state.owner.is_none() => return Err(Error::NoSpace { prefix }),
-        (None, None) => return cancellation_of_proposals(state, history),
+        (None, None) => {
+            check_no_ballot(state)?;
+            return Ok(Next::Done(Outcome::NothingToCancel));
+        }
     };
     if *found != prefix {
         let other = found.clone();
@@ -394,29 +428,9 @@ fn cancellation<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
     }
 
     if state.is_ballot_open {
-        let owners = Vec::new();
-        return Ok(Next::Done(Outcome::WaitingForApproval { owners }));
+        return Ok(Next::Done(Outcome::WaitingForBallot));
     }
     Ok(Next::Step(Step::Reopen))
-}
-
-/// Decides for a prefix that has neither a request nor a closing.
-fn cancellation_of_proposals<E>(state: &State, history: &History) -> Result<Next, Error<E>> {
-    let owner = state.first_owner();
-    let cancel = Step::Cancel { owner };
-    let is_joint = state.owner.as_ref().is_some_and(Who::is_joint);
-    if is_joint && !state.options.is_by_vote && !history.has_taken(&cancel) {
-        return Ok(Next::Step(cancel));
-    }
-
-    check_no_ballot(state)?;
-    if state.options.is_by_vote {
-        check_no_approvals(state)?;
-    }
-    if state.has_cancelled_approvals {
-        return Ok(Next::Done(Outcome::Cancelled));
-    }
-    Ok(Next::Done(Outcome::NothingToCancel))
 }
 
 fn check_no_ballot<E>(state: &State) -> Result<(), Error<E>> {
@@ -424,17 +438,6 @@ fn check_no_ballot<E>(state: &State) -> Result<(), Error<E>> {
         Some(ballot) => Err(Error::BallotOpen(ballot.clone())),
         None => Ok(()),
     }
-}
-
-fn check_no_approvals<E>(state: &State) -> Result<(), Error<E>> {
-    let Some((space, asked_by)) = &state.approvals else {
-        return Ok(());
-    };
-
-    Err(Error::ApprovalsOpen {
-        space: space.clone(),
-        asked_by: asked_by.clone(),
-    })
 }
 
 /// Returns the steps that a run takes once each, in their order.
@@ -461,7 +464,7 @@ fn steps_after_sealing(state: &State, closing: &Closing) -> Vec<Step> {
     }
 
     for member in &options.members {
-        if !state.has_confirmed(closing, member) {
+        if state.must_confirm(closing, member) {
             steps.push(Step::Confirm(member.clone()));
         }
     }

@@ -1,5 +1,8 @@
 //! The errors of closing a prefix, and of maintaining its book.
 
+use std::collections::BTreeSet;
+use std::io;
+
 use bytes::Bytes;
 use consortium_books::{ArchiveQueryError, BookError};
 use consortium_client::{AskError, entries};
@@ -8,7 +11,6 @@ use consortium_records::{FormError, Who};
 use super::{MissingValues, OpenBallot, Unfinished};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
-use crate::upgrade::NeedsUpgrade;
 use crate::votes::VoteError;
 
 /// The reason why a closing cannot continue. `E` is the error of [`Signers`](super::Signers).
@@ -34,13 +36,17 @@ pub enum Error<E> {
     NotOwner { owner: Who },
     #[error("the prefix has no records, and could never get any")]
     NoRecords,
-    #[error(transparent)]
-    NeedsUpgrade(#[from] NeedsUpgrade),
+    #[error("this ledger must be upgraded to format 7 or later before a closing can proceed")]
+    NeedsUpgrade,
     #[error("a ballot for the closing is open")]
     BallotOpen(OpenBallot),
-    /// The ledger does not show what they have asked for.
-    #[error("joint owners may have asked for the closing")]
-    ApprovalsOpen { space: Bytes, asked_by: Vec<String> },
+    #[error("the prefix ends inside a segment of the keys")]
+    InsideSegment { prefix: Bytes },
+    /// The members have found a record that is not finished, or that an open record needs.
+    #[error("{reason}")]
+    Needed { reason: String },
+    #[error("a record has been written since the effect was shown")]
+    Changed,
     #[error("a space with hidden keys can be closed only as a whole")]
     HiddenName { space: Bytes },
     /// The prefix has the documents of `records`, which is a prefix or a key.
@@ -85,4 +91,8 @@ pub enum AccessError {
     Book(#[from] BookError),
     #[error(transparent)]
     Anchor(#[from] ArchiveQueryError),
+    #[error("a book can go only to one of the member's own archives")]
+    OtherArchive { own: BTreeSet<String> },
+    #[error("the list of the member's archives cannot be read: {0}")]
+    Locations(io::Error),
 }

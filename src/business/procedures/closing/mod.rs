@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! first          Review, if the run is about to agree to something
-//! no request     Freeze, FreezeAs each further owner, or Vote
-//! request waits  NoteArchive, Agree for each member
+//! no request     Freeze, or Vote
+//! request waits  Advance until it is examined, Agree for each awaited company
 //! sealing        Seal
 //! afterwards     Claim, NoteArchive, CopyPages, CopyValues, StoreAnchor, Confirm, Drop
 //! cancellation   Cancel or Vote, Reopen
@@ -15,8 +15,10 @@
 //! Invariants:
 //! - A member confirms a location only after the same run has verified the copy there. Tested by
 //!   `each_state_of_a_closing_has_one_next_step`.
-//! - A run reports the effect before it first asks for the closing or agrees to it. Tested by
-//!   `each_state_of_a_closing_has_one_next_step`.
+//! - A run reports the effect before it first asks for the closing or agrees to it, and agrees to
+//!   no record that was written after that. Tested by
+//!   `interrupted_closings_wait_for_the_other_writer_and_can_be_cancelled`.
+//! - A book goes only to one of the member's own archives. Enforced by `check_own_archive`.
 
 mod anchors;
 mod companions;
@@ -35,14 +37,15 @@ use std::time::Duration;
 use std::{io, mem};
 
 use bytes::Bytes;
-use consortium_api::{ProblemCode, Wait as Until};
+use consortium_api::{ProblemCode, SignerEntry, Wait as Until};
 use consortium_application::kv;
+use consortium_blocks::Feature;
 use consortium_books::{BookError, Books, locations};
 use consortium_client::AskError;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
-use consortium_records::{Closing, Phase, Space, Stamp};
-use consortium_storage::{Access, Objects};
+use consortium_records::{Closing, Phase, Stamp};
+use consortium_storage::{Access, Objects, without_secrets};
 use tokio::task::block_in_place;
 
 pub(crate) use self::anchors::{discard, usable};
@@ -60,7 +63,7 @@ use crate::effects::Effect;
 use crate::ledger::{Clients, Ledger};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::rights::as_owner;
-use crate::upgrade::is_writable;
+use crate::upgrade::rules_as_to;
 use crate::votes::{self, Decision};
 
 type History = procedure::History<Step, Wait>;
@@ -70,10 +73,10 @@ type Next = procedure::Next<Step, Wait, Outcome>;
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub prefix: Bytes,
-    /// The address of the archive that gets the copy. Without one, the members only agree.
+    /// The address of the archive that gets the copy. Without one, that is left to the jobs.
     pub archive: Option<String>,
-    /// Whether a run without an archive withdraws the copies that its members have confirmed.
-    pub withdraws_copies: bool,
+    /// The addresses of the archives for which the members have a job.
+    pub job_archives: BTreeSet<String>,
     /// Whether a copy may lack forgettable values that no member has.
     pub allows_missing_values: bool,
     /// Whether the members decide on the closing, instead of the space's owner.
@@ -117,7 +120,7 @@ pub enum Event {
     Effect(Box<Effect>),
     /// The prefix has no records, which the options allow.
     NoRecords,
-    /// The member's `archive` job will not know of the archive, because `dir` cannot be written.
+    /// The member will not know of the archive, because `dir` cannot be written.
     ArchiveNotNoted { dir: PathBuf, error: io::Error },
     /// The members have voted on the operation called `name`.
     Voted {
@@ -144,8 +147,6 @@ pub struct Close<'a, S> {
     /// The members' other archives that have the book, once they have been looked for.
     other_copies: Option<Vec<Arc<Books>>>,
     state: State,
-    /// The space around the prefix, as the first observation found it.
-    space: Option<Space>,
     /// The height of the newest block that this run has read or written.
     height: Height,
     /// Whether the last step changed only the archive, so that the ledger need not be read again.
@@ -161,6 +162,7 @@ impl<'a, S: Signers> Close<'a, S> {
         // A wrong address or missing credentials must fail here, before anything is frozen.
         let mut books = None;
         if let Some(url) = &options.archive {
+            check_own_archive(ledger, &options, url)?;
             let opened = open_books(url, Access::Write)?;
             block_in_place(|| opened.anchors(Some(&Digest::ZERO)))?;
             books = Some(opened);
@@ -173,7 +175,6 @@ impl<'a, S: Signers> Close<'a, S> {
             copier: None,
             other_copies: None,
             state: State::new(options),
-            space: None,
             height: Height(0),
             is_current: false,
             was_frozen: None,
@@ -248,6 +249,11 @@ impl<'a, S: Signers> Close<'a, S> {
             keys.push(owner);
         }
         Ok(keys)
+    }
+
+    fn owner_key(&self) -> Result<SecretKey, Error<S::Error>> {
+        let owner = self.state.first_owner();
+        self.signers.owner(&owner).map_err(Error::Signer)
     }
 
     fn closing(&self) -> &Closing {
@@ -326,8 +332,9 @@ impl<'a, S: Signers> Close<'a, S> {
     }
 
     async fn voters(&self) -> Result<BTreeSet<String>, AccessError> {
-        let signers = self.ledger.signers().await?.signers;
-        Ok(signers.into_iter().map(|signer| signer.member).collect())
+        let signers = self.ledger.signers().await?.signers.into_iter();
+        let voters = signers.filter(SignerEntry::has_vote);
+        Ok(voters.map(|signer| signer.member).collect())
     }
 
     fn other_keepers(&self, voters: &BTreeSet<String>) -> Vec<String> {
@@ -369,7 +376,7 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(())
     }
 
-    /// Tells the `archive` job of each member where to look after its book.
+    /// Tells each member and its `archive` job where its book is.
     fn note_archive(&self, report: Reporter<'_, Event>) -> Result<(), AccessError> {
         let options = &self.state.options;
         let chain = self.ledger.need_genesis()?.chain();
@@ -377,9 +384,7 @@ impl<'a, S: Signers> Close<'a, S> {
         let url = url.expect("only a run with an archive notes it");
 
         for Member { dir, .. } in &options.members {
-            let noted = as_owner(dir, || {
-                locations::remember(dir, &chain, &options.prefix, url)
-            });
+            let noted = as_owner(dir, || locations::remember(dir, &chain, url));
             if let Err(error) = noted.map_err(io::Error::other).and_then(|noted| noted) {
                 let dir = dir.clone();
                 report(Event::ArchiveNotNoted { dir, error });
@@ -406,15 +411,16 @@ impl<S: Signers> Procedure for Close<'_, S> {
                 members.retain(|member| voters.contains(&member.name));
             }
 
-            self.space = reader::space(self.ledger, &self.state.options.prefix).await?;
-            self.state.owner = self.space.as_ref().map(|space| space.owner.clone());
-            self.state.is_writable = is_writable(self.ledger).await.map_err(AccessError::from)?;
+            let space = reader::space(self.ledger, &self.state.options.prefix).await?;
+            self.state.owner = space.as_ref().map(|space| space.owner.clone());
+            self.state.is_writable = can_close(self.ledger).await?;
             if self.state.options.is_cancellation {
-                self.read_proposals().await?;
-            } else if let Some(space) = &self.space {
+                self.read_ballot().await?;
+            } else if let Some(space) = &space {
                 let prefix = &self.state.options.prefix;
                 let is_hidden = reader::is_hidden_name(self.ledger, space, prefix).await?;
                 self.state.hiding_space = is_hidden.then(|| space.prefix.clone());
+                self.state.ends_inside_segment = *prefix != space.prefix && !prefix.ends_with(b"/");
 
                 let open = open_records(self.ledger, prefix);
                 self.state.open_records = Box::pin(open).await?;
@@ -424,7 +430,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
             self.read().await?;
         }
 
-        // A record can change until it is frozen, so the records are examined again after that.
+        // Members cannot see a breach, and a record can change until it is frozen.
         let is_frozen = self.state.closing.is_some();
         if self.was_frozen.replace(is_frozen) != Some(is_frozen) {
             Box::pin(self.find_unfinished()).await?;
@@ -447,16 +453,17 @@ impl<S: Signers> Procedure for Close<'_, S> {
             Step::Review => self.review(report).await?,
             Step::Freeze { owner } => {
                 let secret = self.signers.owner(owner).map_err(Error::Signer)?;
-                self.freeze(secret, report).await?;
+                self.freeze(secret).await?;
             }
             Step::Cancel { owner } => {
                 let secret = self.signers.owner(owner).map_err(Error::Signer)?;
-                self.cancel(secret).await?;
+                self.request(secret).await?;
             }
-            Step::FreezeAs(member) => self.freeze(votes::identity(&member.dir)?, report).await?,
             Step::Vote => self.vote(report).await?,
             Step::NoteArchive => self.note_archive(report)?,
-            Step::Agree(member) => self.agree(member).await?,
+            Step::Advance => self.advance_request().await?,
+            Step::Agree(member) => self.agree(votes::identity(&member.dir)?).await?,
+            Step::AgreeWithKey => self.agree(self.owner_key()?).await?,
             Step::Seal => self.advance(|phase| phase == Phase::Sealing).await?,
             Step::Claim(member) => self.copier().await?.claim(&member.name)?,
             Step::CopyPages => self.copy_pages(report).await?,
@@ -478,6 +485,41 @@ impl<S: Signers> Procedure for Close<'_, S> {
     fn timeout(&self) -> Duration {
         self.ledger.limit
     }
+}
+
+/// Returns whether the ledger's format lets this program take part in a closing that is not final.
+pub(crate) async fn can_close(ledger: &Ledger) -> Result<bool, AccessError> {
+    let feature = Feature::ExactClosings;
+    Ok(rules_as_to(ledger, feature).await?.has(feature))
+}
+
+/// Fails if the members of the run have archives, and `url` is none of them. A mistyped address
+/// would otherwise get a book that nobody backs up.
+fn check_own_archive(ledger: &Ledger, options: &Options, url: &str) -> Result<(), AccessError> {
+    let chain = ledger.need_genesis()?.chain();
+    let mut own = options.job_archives.clone();
+    for Member { dir, .. } in &options.members {
+        let noted = as_owner(dir, || locations::read(dir, &chain)).map_err(io::Error::other);
+        own.extend(noted.flatten().map_err(AccessError::Locations)?);
+    }
+
+    let wanted = place_of(url);
+    if own.is_empty() || own.iter().any(|known| place_of(known) == wanted) {
+        return Ok(());
+    }
+    let own = own.iter().map(|known| place_of(known)).collect();
+    Err(AccessError::OtherArchive { own })
+}
+
+/// Returns the address `url` in a form that is the same for all its spellings.
+fn place_of(url: &str) -> String {
+    let Some(path) = Objects::directory_of(url) else {
+        return without_secrets(url).trim_end_matches('/').to_owned();
+    };
+
+    let real = path.canonicalize().or_else(|_| std::path::absolute(&path));
+    let real = real.unwrap_or(path);
+    real.components().as_path().display().to_string()
 }
 
 /// Returns whether the members have decided on a closing, given the stamp that began it.

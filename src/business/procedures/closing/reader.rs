@@ -13,9 +13,6 @@ use consortium_rulebook::Rulebook;
 use super::AccessError;
 use crate::ledger::{Clients, Ledger, Progress};
 
-/// The number of hex digits that the ledger stores in place of a hidden name.
-const TAG_DIGITS: usize = 64;
-
 /// Returns a closing that overlaps `prefix`, and the height of the state that was read.
 pub(super) async fn closing(
     ledger: &Ledger,
@@ -63,10 +60,7 @@ pub(super) async fn is_hidden_name(
     space: &Space,
     prefix: &Bytes,
 ) -> Result<bool, AccessError> {
-    let name = &prefix[space.prefix.len()..];
-    let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    let is_tag = name.len() == TAG_DIGITS && name.iter().all(is_digit);
-    if name.is_empty() || is_tag || !is_private(prefix) {
+    if *prefix == space.prefix || !is_private(prefix) {
         return Ok(false);
     }
 

@@ -1,22 +1,21 @@
 //! Takes the steps of a closing that need no decision of the member's company.
 //!
-//! The job consents if the company has written nothing under the prefix, and to the documents and
-//! lasting private fields of dropped records. If the prefix is frozen, it consents by confirming
-//! its copy, so nothing is dropped before it has one.
+//! The job has the members examine a large request, and consents to the documents and lasting
+//! private fields of dropped records. It copies a frozen prefix, to which all owners and writers
+//! have consented. A vote has asked none of them, so a writer's job then waits for its company.
 //!
 //! Invariants:
-//! - A job never consents to records that its company has written. Enforced by `is_bystander`.
-//! - Only a vote makes a job copy an unfinished record before it is dropped. Enforced by `judge`.
+//! - A job never consents to records that its company owns or has written. Enforced by `answer` and
+//!   `may_copy`.
+//! - Only a vote makes a job copy a record in breach before it is dropped. Enforced by `may_copy`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 use bytes::Bytes;
-use consortium_datadir::config::Config;
-use consortium_records::{Closing, Operation, Phase, Stamp};
+use consortium_records::{Closing, ClosingRequest, Operation, Phase, Stamp};
 use tokio::task::block_in_place;
 
-use super::decision::is_bystander;
 use super::report::{Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, Subject};
@@ -24,16 +23,30 @@ use crate::closing::{
     Contents, can_be_in_breach, in_breach_for, is_dropped, is_voted, open_records, records_of,
     rulebook, unfinished, writers,
 };
+use crate::effects::account_of;
 use crate::ledger::Ledger;
 use crate::votes;
 
-/// A request that waits for the member, or a sealed closing that waits for its copy.
+/// Something that may wait for the job.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Question {
-    prefix: Bytes,
-    asked_by: Stamp,
-    consenting: BTreeSet<String>,
-    is_frozen: bool,
+pub(super) enum Question {
+    Request(ClosingRequest),
+    /// A sealed closing waits for the member's copy.
+    Copy {
+        prefix: Bytes,
+        closed_by: Stamp,
+        /// Whether the member has confirmed the closing without a copy.
+        has_consented: bool,
+    },
+}
+
+impl Question {
+    fn prefix(&self) -> &Bytes {
+        match self {
+            Self::Request(request) => &request.prefix,
+            Self::Copy { prefix, .. } => prefix,
+        }
+    }
 }
 
 impl<C: Connect> Keeper<C> {
@@ -50,30 +63,21 @@ impl<C: Connect> Keeper<C> {
 
     pub(super) async fn answer_closings(&mut self, ledger: &Ledger, state: &State, member: &str) {
         let questions = self.questions(state, member);
-        let open = BTreeSet::from_iter(questions.iter().map(|question| &question.prefix));
+        let open = BTreeSet::from_iter(questions.iter().map(Question::prefix));
         self.answers.retain(|prefix| open.contains(prefix));
         self.problems.retain(
             |subject, _| !matches!(subject, Subject::Answer(prefix) if !open.contains(prefix)),
         );
 
         for question in questions {
-            let prefix = question.prefix.clone();
+            let prefix = question.prefix().clone();
             if !self.answers.is_due(&prefix, &question) {
                 continue;
             }
 
             let start = Instant::now();
-            let problem = match self.judge(ledger, state, member, &question).await {
-                Ok(true) if question.is_frozen => {
-                    self.accepted
-                        .insert(prefix.clone(), question.asked_by.clone());
-                    None
-                }
-                Ok(true) => {
-                    let consent = Operation::AgreeToClosing(prefix.clone());
-                    self.submitter.send(ledger, &consent).await.err()
-                }
-                Ok(false) => None,
+            let problem = match self.answer(ledger, state, member, &question).await {
+                Ok(()) => None,
                 // With the others' copies, the members may have dropped the records meanwhile.
                 Err(_) if Box::pin(is_dropped(ledger, &prefix)).await => None,
                 Err(problem) => Some(problem),
@@ -87,77 +91,74 @@ impl<C: Connect> Keeper<C> {
     }
 
     fn questions(&self, state: &State, member: &str) -> Vec<Question> {
-        let mut questions = Vec::new();
-        for request in &state.requests {
-            // Only another consent makes the ledger notice that the awaited writers have left.
-            let is_stalled = !request
-                .awaited
-                .iter()
-                .any(|name| state.voters.contains(name));
-            if is_stalled || request.awaited.iter().any(|name| name == member) {
-                questions.push(Question {
-                    prefix: request.prefix.clone(),
-                    asked_by: request.requested_by.clone(),
-                    consenting: request.agreed.iter().cloned().collect(),
-                    is_frozen: false,
-                });
-            }
-        }
+        let requests = state.requests.iter().filter(|request| {
+            must_advance(request, state, member)
+                || request.awaited.iter().any(|name| name == member)
+        });
+        let mut questions = Vec::from_iter(requests.cloned().map(Question::Request));
 
         for closing in &state.unfinished {
             if closing.phase == Phase::Copying && !self.keeps(state, closing) {
-                let confirmations = closing.confirmations.iter();
-                questions.push(Question {
+                questions.push(Question::Copy {
                     prefix: closing.prefix.clone(),
-                    asked_by: closing.closed_by.clone(),
-                    consenting: confirmations.map(|by| by.member.clone()).collect(),
-                    is_frozen: true,
+                    closed_by: closing.closed_by.clone(),
+                    has_consented: closing.confirmations.iter().any(|by| by.member == member),
                 });
             }
         }
         questions
     }
 
-    /// Returns whether the job may go ahead. Otherwise some company has yet to decide.
-    async fn judge(
-        &self,
+    /// Takes the step that `question` needs, unless the company has to decide on it.
+    async fn answer(
+        &mut self,
         ledger: &Ledger,
         state: &State,
         member: &str,
         question: &Question,
+    ) -> Result<(), Problem> {
+        let prefix = question.prefix().clone();
+        let consent = match question {
+            Question::Request(request) if must_advance(request, state, member) => None,
+            Question::Request(request) => {
+                let companion = companion_of_dropped(ledger, state, &prefix).await?;
+                let is_covered = companion.is_some_and(|found| found != Contents::ErasableParts);
+                if !is_covered || request.contents().is_none() {
+                    return Ok(());
+                }
+                request.contents()
+            }
+            Question::Copy {
+                closed_by,
+                has_consented,
+                ..
+            } => {
+                let may_copy = if is_voted(closed_by) {
+                    *has_consented || !writers(ledger, &prefix).await?.contains(member)
+                } else {
+                    self.may_copy(ledger, state, &prefix).await?
+                };
+                if may_copy {
+                    self.accepted.insert(prefix, closed_by.clone());
+                }
+                return Ok(());
+            }
+        };
+
+        let advance = Operation::AdvanceClosing { prefix, consent };
+        self.submitter.send(ledger, &advance).await
+    }
+
+    /// Returns whether the job may copy `prefix`, which its owners and writers have frozen.
+    async fn may_copy(
+        &self,
+        ledger: &Ledger,
+        state: &State,
+        prefix: &Bytes,
     ) -> Result<bool, Problem> {
-        let Question {
-            prefix, consenting, ..
-        } = question;
-        let has_consented = consenting.contains(member);
-        let is_voted = is_voted(&question.asked_by);
-        if has_consented && is_voted {
-            return Ok(true);
-        }
-
         let book = rulebook(ledger).await?;
-        if let Some((contents, records)) = records_of(book.as_deref(), prefix) {
-            let is_covered = contents != Contents::ErasableParts
-                && state.dropped().any(|closing| closing.prefix == records)
-                && open_records(ledger, prefix).await?.is_none();
-            return Ok(has_consented || is_covered);
-        }
-
-        if !has_consented {
-            let settings = Config::load(&self.dir);
-            let settings = settings.map_err(|error| Problem::new(Kind::Files, error))?;
-            if settings.ask_before_closing {
-                return Ok(false);
-            }
-
-            let writers = &writers(ledger, prefix).await? & &state.voters;
-            if !is_bystander(member, &writers, consenting, is_voted) {
-                return Ok(false);
-            }
-        }
-
-        if is_voted {
-            return Ok(true);
+        if records_of(book.as_deref(), prefix).is_some() {
+            return Ok(companion_of_dropped(ledger, state, prefix).await?.is_some());
         }
 
         let mut found = unfinished(ledger, book.as_deref(), prefix).await?;
@@ -171,4 +172,32 @@ impl<C: Connect> Keeper<C> {
             None => Ok(true),
         }
     }
+}
+
+/// Returns whether `request` needs an operation of `member` that consents to nothing.
+fn must_advance(request: &ClosingRequest, state: &State, member: &str) -> bool {
+    if request.contents().is_none() {
+        let asked_by = request.requested_by.signer.as_deref().map(account_of);
+        return asked_by.is_none_or(|company| company == member || !state.voters.contains(company));
+    }
+
+    // Only an operation makes the ledger notice that the awaited companies have left.
+    let mut awaited = request.awaited.iter();
+    !awaited.any(|name| state.companies.contains(name))
+}
+
+/// Returns what `prefix` has, if that is the documents or private fields of dropped records.
+async fn companion_of_dropped(
+    ledger: &Ledger,
+    state: &State,
+    prefix: &Bytes,
+) -> Result<Option<Contents>, Problem> {
+    let book = rulebook(ledger).await?;
+    let Some((contents, records)) = records_of(book.as_deref(), prefix) else {
+        return Ok(None);
+    };
+
+    let are_dropped = state.dropped().any(|closing| closing.prefix == records)
+        && open_records(ledger, prefix).await?.is_none();
+    Ok(are_dropped.then_some(contents))
 }

@@ -1,6 +1,5 @@
 //! Decides what to do for one book, without I/O.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consortium_books::Inventory;
@@ -112,17 +111,6 @@ pub(super) fn is_duty(closing: &Closing, member: &str) -> bool {
     let mut confirmations = closing.confirmations.iter();
     let has_agreed = confirmations.any(|confirmation| confirmation.member == member);
     closing.content.is_some() && (has_agreed || closing.phase >= Phase::Dropping)
-}
-
-/// Returns whether a job may consent for `member`, because the decision is that of other `writers`.
-/// It waits for all of them, since the ledger can overlook one under a large prefix.
-pub(super) fn is_bystander(
-    member: &str,
-    writers: &BTreeSet<String>,
-    consenting: &BTreeSet<String>,
-    is_voted: bool,
-) -> bool {
-    !writers.contains(member) && (is_voted || writers.is_subset(consenting))
 }
 
 /// Returns whether `member` should make the ledger produce a block, because only blocks advance

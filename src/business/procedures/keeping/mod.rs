@@ -20,7 +20,7 @@
 //! - A member confirms a location only after it has read back all of the copy there, and withdraws
 //!   it only if the copy is known to be missing or damaged. Tested by
 //!   `a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is_not`.
-//! - Before format 6, a keeper never consents for its member. Enforced by `pass` and `keeps`.
+//! - Before format 7, a keeper never consents for its member. Enforced by `pass` and `keeps`.
 
 mod archives;
 mod buckets;

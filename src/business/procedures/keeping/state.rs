@@ -14,9 +14,8 @@ use consortium_records::closed::Source;
 use consortium_records::{Closing, ClosingRequest, Confirmation, Phase, Query, Range};
 
 use super::decision::{REST_FACTOR, is_duty};
-use crate::closing::{AccessError, Erasures, each_page};
+use crate::closing::{AccessError, Erasures, can_close, each_page};
 use crate::ledger::{Clients, Ledger};
-use crate::upgrade::is_writable;
 
 /// The closings of one recent state, and what concerns them.
 #[derive(Default)]
@@ -36,6 +35,8 @@ pub(super) struct State {
     pub(super) erasures: Erasures,
     /// The names of the voting members.
     pub(super) voters: BTreeSet<String>,
+    /// The names of all companies, which includes those without a vote.
+    pub(super) companies: BTreeSet<String>,
     /// The name of the job's member, unless it is an observer or has left.
     pub(super) member: Option<String>,
 }
@@ -59,7 +60,7 @@ impl State {
         .await?;
 
         (state.height, state.sequence) = heights.first().copied().unwrap_or_default();
-        state.is_writable = is_writable(ledger).await?;
+        state.is_writable = can_close(ledger).await?;
         if state.is_writable {
             let query = Query::ClosingRequests(Range::of(""));
             each_page(ledger, query, |page| {
@@ -83,7 +84,8 @@ impl State {
         // The key is looked up each time, because it can be replaced while the job runs.
         let id = keys::member(dir).ok();
         for signer in ledger.signers().await?.signers {
-            if signer.client.is_some() {
+            state.companies.insert(signer.member.clone());
+            if !signer.has_vote() {
                 continue;
             }
             if Some(MemberId::of(&signer.key)) == id {

@@ -99,11 +99,20 @@ async fn closing(members: &TestLedger, prefix: &[u8]) -> Closing {
     found.unwrap()
 }
 
-/// Freezes `prefix` as member 0, and lets its keeper seal it.
+/// Freezes `prefix` as member 0, and waits until it is sealed.
 async fn freeze(members: &TestLedger, prefix: &[u8]) {
     let close = Operation::Close(prefix.to_vec().into());
     assert_eq!(submit(members, 0, close).await, 0);
-    assert_eq!(keep(members, 0, "a").await.problems, []);
+    until_async("a sealed closing", async || {
+        closing(members, prefix).await.content
+    })
+    .await;
+}
+
+/// Freezes `prefix` under format 6, in which it can end inside a segment, and then upgrades.
+async fn freeze_and_upgrade(members: &TestLedger, prefix: &[u8]) {
+    freeze(members, prefix).await;
+    members.upgrade().await;
 }
 
 /// Agrees to the closing of `prefix` without a copy, unless member `number` has agreed already.
@@ -272,14 +281,12 @@ async fn a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is
     let owner = Owner::with_spaces(members, Mode::default()).await;
     owner.entries.write("plain/1", "paid").await.unwrap();
 
-    // Nothing is copied before the member has agreed.
     freeze(members, PLAIN.as_bytes()).await;
     let mut sample = closing(members, PLAIN.as_bytes()).await;
     assert_eq!(
         (sample.phase, sample.confirmations.len()),
         (Phase::Copying, 0)
     );
-    agree(members, 0, PLAIN.as_bytes()).await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
     let closed = closing(members, PLAIN.as_bytes()).await;
     assert_eq!(closed.phase, Phase::Closed);
@@ -374,7 +381,7 @@ async fn a_shared_copy_counts_once_and_erasures_reach_every_known_archive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing() {
-    let members = &TestLedger::start(APPLICATION, 1).await;
+    let members = &TestLedger::of_format(APPLICATION, 1, 6).await;
     let rules = Rules {
         writers: [Who::Member("member-0".into())].into(),
         keep: Keep {
@@ -425,8 +432,7 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
     }
 
     // The book goes to another archive than the one with the blocks.
-    freeze(members, b"staff/1").await;
-    agree(members, 0, b"staff/1").await;
+    freeze_and_upgrade(members, b"staff/1").await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
     assert_eq!(keep(members, 0, "own").await, Run::default());
 
@@ -443,14 +449,13 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdrawn() {
-    let members = &TestLedger::start(APPLICATION, 1).await;
+    let members = &TestLedger::of_format(APPLICATION, 1, 6).await;
     let owner = Owner::with_spaces(members, Mode::default()).await;
     let keys = ["people/1", "people/10"];
     for key in keys {
         owner.entries.write(key, "Ada").await.unwrap();
     }
-    freeze(members, b"people/1").await;
-    agree(members, 0, b"people/1").await;
+    freeze_and_upgrade(members, b"people/1").await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
     for key in keys {
         assert_eq!(read(members, "a", key).await, Content::Value("Ada".into()));
@@ -476,24 +481,6 @@ async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdraw
 
     lose("people/10").await;
     assert_eq!(keep(members, 0, "a").await.events, ["withdrawn"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_book_goes_to_the_archive_that_was_named_before_it_could_be_copied() {
-    let members = &TestLedger::start(APPLICATION, 1).await;
-    let owner = Owner::with_spaces(members, Mode::default()).await;
-    owner.entries.write("plain/1", "paid").await.unwrap();
-
-    let chain = members.connect().need_genesis().unwrap().chain();
-    let named = members.path("named").display().to_string();
-    locations::remember(&members.dir(0), &chain, PLAIN.as_bytes(), &named).unwrap();
-    freeze(members, PLAIN.as_bytes()).await;
-    agree(members, 0, PLAIN.as_bytes()).await;
-
-    assert_eq!(keep(members, 0, "own").await, run_of(&["confirmed"], &[]));
-    let paid = Content::Value("paid".into());
-    assert_eq!(read(members, "named", "plain/1").await, paid);
-    assert!(!members.path("own").join("books").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -561,24 +548,8 @@ async fn the_book_of_a_cancelled_closing_is_discarded() {
     assert_eq!(held(), (false, 0));
 }
 
-#[test]
-fn a_job_consents_only_after_all_writers_and_never_for_one() {
-    let names = |list: &str| BTreeSet::from_iter(list.split_whitespace().map(str::to_owned));
-    for (writers, consenting, is_voted, want) in [
-        ("", "", false, true),
-        ("alice bob", "alice bob", false, true),
-        ("alice bob", "alice", false, false),
-        ("alice bob", "", true, true),
-        ("alice carol", "alice", false, false),
-        ("alice carol", "alice", true, false),
-    ] {
-        let found = is_bystander("carol", &names(writers), &names(consenting), is_voted);
-        assert_eq!(found, want, "{writers}; {consenting}; {is_voted}");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_job_answers_for_a_large_prefix_unless_its_company_has_written_there() {
+async fn a_job_has_a_large_prefix_examined_and_consents_for_no_writer() {
     let members = &TestLedger::start(APPLICATION, 2).await;
     let rules = Rules {
         writers: [Who::Everybody].into(),
@@ -606,23 +577,26 @@ async fn a_job_answers_for_a_large_prefix_unless_its_company_has_written_there()
     write(1, Transaction::default().put("big/z", "due")).await;
     write(0, Transaction::default().delete("big/z")).await;
 
-    let ask = async |prefix: &'static str| {
-        for operation in [Operation::Close, Operation::AgreeToClosing] {
-            assert_eq!(submit(members, 0, operation(prefix.into())).await, 0);
-        }
-        let state = State::read(&members.connect(), &members.dir(1))
-            .await
-            .unwrap();
-        assert_eq!(state.requests[0].awaited, ["member-1"]);
+    let examine = async |prefix: &'static str| {
+        assert_eq!(submit(members, 0, Operation::Close(prefix.into())).await, 0);
+        until_async("an examined prefix", async || {
+            assert_eq!(keep(members, 0, "a").await.problems, []);
+            let state = State::read(&members.connect(), &members.dir(0)).await;
+            let mut requests = state.unwrap().requests;
+            let is_examined = requests.iter().all(|request| request.contents().is_some());
+            is_examined.then(|| requests.pop())
+        })
+        .await
     };
-    ask("big/").await;
+    let request = examine("big/").await.unwrap();
+    assert_eq!(request.awaited, ["member-0", "member-1"]);
     assert_eq!(keep(members, 1, "b").await, Run::default());
     assert_eq!(
         submit(members, 1, Operation::CancelClosing("big/".into())).await,
         0
     );
 
-    ask("big/a/").await;
+    assert_eq!(examine("big/a/").await, None);
     until_async("a copy", async || {
         (keep(members, 1, "b").await == run_of(&["confirmed"], &[])).then_some(())
     })

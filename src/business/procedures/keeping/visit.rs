@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consortium_books::{
-    Archive, BookError, Books, Folder, Inventory, Lineage, Rebuilt, locations, rebuild_book,
+    Archive, BookError, Books, Folder, Inventory, Lineage, Rebuilt, rebuild_book,
 };
 use consortium_crypto::Digest;
 use consortium_records::{Closing, Query, Range};
@@ -18,11 +18,10 @@ use super::state::State;
 use super::{Connect, Keeper, now_seconds};
 use crate::closing::{
     AccessError, Copier, describe_former, describe_keepers, each_page, former_copies, keepers,
-    location_of, other_copies, records_of, rulebook,
+    location_of, other_copies,
 };
 use crate::ledger::Ledger;
 use crate::procedure::Reporter;
-use crate::rights::as_owner;
 
 /// One book of the member, as the ledger has it.
 pub(super) struct Visit<'a> {
@@ -76,14 +75,7 @@ impl<C: Connect> Keeper<C> {
 
         // The confirmations that a successor inherits are about its predecessor's values.
         let may_abandon = !visit.closing.is_forgettable || self.genesis.successor_of.is_some();
-        let wanted = match confirmed {
-            Confirmed::NoCopy => self
-                .chosen_archive(visit)
-                .await
-                .map_or(confirmed, Confirmed::At),
-            Confirmed::At(_) | Confirmed::Elsewhere => confirmed,
-        };
-        let visited = match choose_home(wanted, &sightings, may_abandon) {
+        let visited = match choose_home(confirmed, &sightings, may_abandon) {
             Home::At(index) => {
                 let kept = self.keep(visit, index, confirmed, report).await;
                 kept.map_err(|problem| problem.in_archive(&self.archives[index].url))
@@ -114,27 +106,6 @@ impl<C: Connect> Keeper<C> {
         let mut problems = looks.into_iter().filter_map(Result::err);
         let damage = problems.find(|problem| problem.kind == Kind::DamagedClaim);
         damage.map_or(visited, Err)
-    }
-
-    /// Returns the archive that `space close` was given for the book or for its records. That
-    /// command makes no copy while the closing is only a request.
-    async fn chosen_archive(&self, visit: &Visit<'_>) -> Option<usize> {
-        let prefix = &visit.closing.prefix;
-        if let Some(index) = self.archive_for(prefix) {
-            return Some(index);
-        }
-
-        let book = Box::pin(rulebook(visit.ledger)).await.ok()?;
-        let (_, records) = records_of(book.as_deref(), prefix)?;
-        self.archive_for(&records)
-    }
-
-    fn archive_for(&self, prefix: &[u8]) -> Option<usize> {
-        let read = || locations::chosen(&self.dir, &self.lineage.chain, prefix);
-
-        // A file that cannot be read has been reported when the archives were loaded.
-        let url = as_owner(&self.dir, read).ok()?.ok()??;
-        self.archives.iter().position(|archive| archive.url == url)
     }
 
     /// Finds out whose copy of the book the archive `index` has.

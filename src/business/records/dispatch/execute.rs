@@ -82,6 +82,9 @@ impl Step<'_, '_> {
                 location,
             } => self.confirm_closing(&prefix, content, location)?,
             Operation::AgreeToClosing(prefix) => return self.agree_to_closing(&prefix),
+            Operation::AdvanceClosing { prefix, consent } => {
+                return self.advance_closing(&prefix, consent);
+            }
             Operation::CancelClosing(prefix) => self.cancel_closing(&prefix)?,
             Operation::ProposeRulebook(proposal) => return self.propose_rulebook(*proposal),
             Operation::AnswerRulebook(answer) => return self.answer_rulebook(&answer),

@@ -28,7 +28,7 @@ pub(crate) const CONFIRMATIONS_MAX: usize = 384;
 /// length of the prefix. It covers the nodes and bounds that stay in memory.
 pub(super) const RANGE_BYTES: u64 = 1024;
 
-const CURSOR: Bound = Bound {
+pub(super) const CURSOR: Bound = Bound {
     field: "cursor",
     min: 0,
     max: u16::MAX as usize,

@@ -30,7 +30,7 @@ use super::rule_rows::RuleVersion;
 use super::space::{Keep, Mode, Rules, Space, Who};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 20] = [
+const NAMES: [&str; 21] = [
     "transact",
     "update",
     "create_space",
@@ -41,6 +41,7 @@ const NAMES: [&str; 20] = [
     "close",
     "confirm_closing",
     "agree_to_closing",
+    "advance_closing",
     "cancel_closing",
     "remove_account",
     "set_rules",
@@ -122,6 +123,13 @@ enum Form {
     },
     AgreeToClosing {
         prefix: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    AdvanceClosing {
+        prefix: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        consent: Option<Digest>,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
@@ -226,6 +234,14 @@ pub(crate) fn operation(operation: &Operation) -> Value {
         Operation::AgreeToClosing(prefix) => {
             let (prefix, encoding) = named(&prefix);
             Form::AgreeToClosing { prefix, encoding }
+        }
+        Operation::AdvanceClosing { prefix, consent } => {
+            let (prefix, encoding) = named(&prefix);
+            Form::AdvanceClosing {
+                prefix,
+                consent,
+                encoding,
+            }
         }
         Operation::CancelClosing(prefix) => {
             let (prefix, encoding) = named(&prefix);
@@ -422,6 +438,14 @@ fn read(form: Form) -> Result<Operation, CheckError> {
         Form::AgreeToClosing { prefix, encoding } => {
             Operation::AgreeToClosing(bytes(encoding, prefix)?)
         }
+        Form::AdvanceClosing {
+            prefix,
+            consent,
+            encoding,
+        } => Operation::AdvanceClosing {
+            prefix: bytes(encoding, prefix)?,
+            consent,
+        },
         Form::CancelClosing { prefix, encoding } => {
             Operation::CancelClosing(bytes(encoding, prefix)?)
         }

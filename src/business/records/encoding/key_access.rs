@@ -43,6 +43,7 @@ impl Operation {
             | Self::ClearSpace(prefix)
             | Self::Close(prefix)
             | Self::AgreeToClosing(prefix)
+            | Self::AdvanceClosing { prefix, .. }
             | Self::CancelClosing(prefix)
             | Self::ConfirmClosing { prefix, .. }
             | Self::ChangeReaders(prefix, _) => of_management(prefix, None),

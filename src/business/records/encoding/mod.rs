@@ -11,6 +11,7 @@ pub(super) mod declared_fields;
 pub(super) mod erasable;
 pub(super) mod erasure_counts;
 pub(super) mod fields;
+pub(super) mod finished;
 pub(super) mod forgettable;
 pub(super) mod form;
 pub(super) mod guards;

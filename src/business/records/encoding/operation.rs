@@ -49,6 +49,7 @@ const ACCEPT_UPDATE: u8 = 0x39;
 const PROPOSE_RULEBOOK: u8 = 0x3a;
 const ANSWER_RULEBOOK: u8 = 0x3b;
 const PROPOSE_WITH_DECLARATIONS: u8 = 0x3c;
+const ADVANCE_CLOSING: u8 = 0x3f;
 
 const ACCOUNT: Bound = Bound {
     field: "account",
@@ -117,8 +118,9 @@ pub enum Operation {
     /// Freezes a space, or a prefix inside one, for ever. Its entries leave the members' state once
     /// the members have confirmed their copies. It requires the owner and format 4.
     ///
-    /// From format 5, if other members have written under the prefix, it only stores a
-    /// [request](super::closing_request::ClosingRequest), and its result is `waiting for a,b`.
+    /// If other companies must consent, it only stores a
+    /// [request](super::closing_request::ClosingRequest), and its result is `waiting for a,b`. From
+    /// format 7, the result is `examining` if [`Operation::AdvanceClosing`] must continue it.
     Close(Bytes),
     /// Agrees to a closing, in place of the member's earlier confirmation. The signer must be a
     /// voting member's identity key. It requires format 4.
@@ -130,11 +132,18 @@ pub enum Operation {
         /// Where the member has verified a copy of its own, if it has one.
         location: Option<String>,
     },
-    /// Agrees to the request to close this prefix. The agreement of the last awaited writer freezes
-    /// the prefix, and until then the result is `waiting for a,b`. If the prefix is frozen already,
-    /// it counts as a confirmation without a location, unless the member has confirmed. The signer
-    /// must be a voting member's identity key. It requires format 5.
+    /// Agrees to the request to close this prefix, in formats 5 and 6 only.
     AgreeToClosing(Bytes),
+    /// Examines further records for the request to close a prefix, or consents to it. The last
+    /// consent freezes the prefix. The results are those of [`Operation::Close`]. It requires
+    /// format 7.
+    AdvanceClosing {
+        /// The requested prefix.
+        prefix: Bytes,
+        /// The [contents](super::closing_request::ClosingRequest::contents) to which the signer's
+        /// company consents, if it does.
+        consent: Option<Digest>,
+    },
     /// Ends the request to close this prefix, or its closing if dropping has not begun. The entries
     /// stay. It requires format 5, and an owner or a vote. A writer can also end a request that
     /// waits for it, and only a vote can end a closing that a vote began.
@@ -213,7 +222,8 @@ impl Operation {
             Some(UPDATE | PROPOSE_UPDATE | ACCEPT_UPDATE) => Some(5),
             Some(PROPOSE_RULEBOOK..=ANSWER_RULEBOOK) => Some(5),
             Some(PROPOSE_WITH_DECLARATIONS) => Some(6),
-            Some(0x30..=0x3f) => Some(4),
+            Some(ADVANCE_CLOSING) => Some(7),
+            Some(0x30..=0x3e) => Some(4),
             _ => None,
         }
     }
@@ -323,6 +333,7 @@ impl Operation {
             | Self::ClearSpace(key)
             | Self::Close(key)
             | Self::AgreeToClosing(key)
+            | Self::AdvanceClosing { prefix: key, .. }
             | Self::CancelClosing(key)
             | Self::ConfirmClosing { prefix: key, .. }
             | Self::SetRules { prefix: key, .. }
@@ -387,6 +398,12 @@ impl Operation {
             Self::AgreeToClosing(prefix) => {
                 out.push(AGREE_TO_CLOSING);
                 PREFIX.write(prefix, &mut out)?;
+            }
+            Self::AdvanceClosing { prefix, consent } => {
+                out.push(ADVANCE_CLOSING);
+                PREFIX.write(prefix, &mut out)?;
+                out.push(consent.is_some().into());
+                out.extend(consent.iter().flat_map(|contents| contents.0));
             }
             Self::CancelClosing(prefix) => {
                 out.push(CANCEL_CLOSING);
@@ -504,6 +521,10 @@ impl Operation {
                 location: read_location(cursor)?,
             },
             AGREE_TO_CLOSING => Self::AgreeToClosing(copy(cursor, PREFIX)?),
+            ADVANCE_CLOSING => Self::AdvanceClosing {
+                prefix: copy(cursor, PREFIX)?,
+                consent: read_some(cursor, |cursor| cursor.array().map(Digest))?,
+            },
             CANCEL_CLOSING => Self::CancelClosing(copy(cursor, PREFIX)?),
             PROPOSE_RULEBOOK => Self::ProposeRulebook(Box::new(RulebookProposal::read(cursor)?)),
             PROPOSE_WITH_DECLARATIONS => {

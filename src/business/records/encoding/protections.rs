@@ -4,7 +4,8 @@
 use consortium_application::read::Cursor;
 
 use super::declared_fields::count;
-use super::form::{FormError, copy, read_flag, read_name, write_name};
+use super::finished::FinishedWhen;
+use super::form::{FormError, copy, read_flag, read_name, read_some, write_name};
 use super::space::PREFIX;
 
 /// The protection of one declared space.
@@ -18,6 +19,8 @@ pub struct Protection {
     pub is_erasable: bool,
     /// The groups of its private fields.
     pub groups: Vec<DeclaredGroup>,
+    /// When a record can be closed, and no longer needs others to stay open.
+    pub finished: Option<FinishedWhen>,
 }
 
 /// Private fields that have the same readers. Members never see their values.
@@ -67,6 +70,11 @@ impl Protection {
                 out.push(u8::from(*is_fixed));
             }
         }
+
+        out.push(u8::from(self.finished.is_some()));
+        if let Some(finished) = &self.finished {
+            finished.write(out)?;
+        }
         Ok(())
     }
 
@@ -90,6 +98,7 @@ impl Protection {
             is_own,
             is_erasable,
             groups,
+            finished: read_some(cursor, FinishedWhen::read)?,
         })
     }
 }

@@ -34,6 +34,7 @@ impl Operation {
             Self::RemoveAccount(_) | Self::ConfirmClosing { .. } => Reach::Unknown,
             // The answer cannot depend on the format, and below format 5 these are unknown bytes.
             Self::AgreeToClosing(_) | Self::CancelClosing(_) => Reach::Unknown,
+            Self::AdvanceClosing { .. } => Reach::Unknown,
             Self::ProposeRulebook(_) | Self::AnswerRulebook(_) => Reach::Unknown,
         }
     }

@@ -31,7 +31,7 @@ use crate::merkle::tree::LEAF_BYTES_MAX;
 use crate::state::removals::Kind;
 
 /// How long a request waits for the writers, which is 14 days.
-const REQUEST_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
+pub(super) const REQUEST_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
 /// The maximum number of requests of one account. It equals that of its unfinished closings.
 const REQUESTS_MAX: u64 = 64;
 /// The work of looking for the signers under a prefix, above which all writers are awaited too.
@@ -81,13 +81,7 @@ impl Step<'_, '_> {
         }
 
         let account = &closing.account;
-        if self.spaces.requests.count_of(account) >= REQUESTS_MAX {
-            let why = format!(
-                "{account} has {REQUESTS_MAX} closings that wait for their writers: ask them to \
-                 agree, or cancel some"
-            );
-            return Err(outcome(kv::Code::Full, why.into()));
-        }
+        self.check_request_count(account)?;
 
         let request = ClosingRequest {
             prefix: closing.prefix.clone(),
@@ -96,13 +90,31 @@ impl Step<'_, '_> {
             agreed: agreed.to_vec(),
             awaited,
             account: account.clone(),
+            examination: None,
         };
         self.meter.touch(self.draft, &request.row(), true)?;
         Ok(Some(self.store_request(request)))
     }
 
-    /// Records that the signer agrees to the closing of `prefix`.
+    pub(super) fn check_request_count(&self, account: &str) -> Result<(), Outcome> {
+        if self.spaces.requests.count_of(account) < REQUESTS_MAX {
+            return Ok(());
+        }
+
+        let why = format!(
+            "{account} has {REQUESTS_MAX} closings that wait for their writers: ask them to agree, \
+             or cancel some"
+        );
+        Err(outcome(kv::Code::Full, why.into()))
+    }
+
+    /// Records that the signer agrees to the closing of `prefix`, whatever its records are.
     pub(crate) fn agree_to_closing(&mut self, prefix: &[u8]) -> Result<Bytes, Outcome> {
+        if self.has(Feature::ExactClosings) {
+            let why = "a consent must name the digest of the records: use advance_closing";
+            return Err(refused(Code::Unmet, why));
+        }
+
         let Some(member) = self.consenting_member() else {
             let why = if self.has(Feature::Editions) {
                 "only a voting member's identity key, or a key that reads its private fields, can \
@@ -137,6 +149,9 @@ impl Step<'_, '_> {
     /// only some joint owners have asked for the closing, it ends their approvals.
     pub(crate) fn cancel_closing(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
         if let Some(request) = self.spaces.requests.at(prefix).cloned() {
+            if self.has(Feature::ExactClosings) {
+                return self.decline_request(&request);
+            }
             if !self.may_decline(&request)? {
                 self.check_owns_around(prefix)?;
             }
@@ -225,7 +240,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn stored_closing(&mut self, prefix: &[u8]) -> Result<Closing, Outcome> {
+    pub(super) fn stored_closing(&mut self, prefix: &[u8]) -> Result<Closing, Outcome> {
         self.meter
             .touch(self.draft, &rows::row(CLOSING, prefix), true)?;
 
@@ -233,7 +248,7 @@ impl Step<'_, '_> {
         self.draft.closing(prefix).ok_or_else(none)
     }
 
-    fn check_owns_around(&self, prefix: &[u8]) -> Result<(), Outcome> {
+    pub(super) fn check_owns_around(&self, prefix: &[u8]) -> Result<(), Outcome> {
         self.owned_space_around(prefix).map(drop)
     }
 
@@ -265,7 +280,7 @@ impl Step<'_, '_> {
         Ok(Bytes::new())
     }
 
-    fn store_request(&mut self, request: ClosingRequest) -> Bytes {
+    pub(super) fn store_request(&mut self, request: ClosingRequest) -> Bytes {
         let result = format!("waiting for {}", request.awaited.join(","));
         self.spaces.requests.store(self.draft, request);
         result.into()

@@ -30,6 +30,10 @@ impl Step<'_, '_> {
     /// Freezes `prefix`, unless other owners or writers must agree first. `operation` is the
     /// encoded operation, on which joint owners must agree.
     pub(crate) fn close(&mut self, prefix: Bytes, operation: &[u8]) -> Result<Bytes, Outcome> {
+        if self.has(Feature::ExactClosings) {
+            return self.request_closing(prefix);
+        }
+
         let is_vote = *self.signer == Signer::Vote;
         let request = self.spaces.requests.at(&prefix).cloned();
         let mut agreed = match request {

@@ -92,6 +92,7 @@ impl Step<'_, '_> {
             | Operation::Close(_)
             | Operation::ConfirmClosing { .. }
             | Operation::AgreeToClosing(_)
+            | Operation::AdvanceClosing { .. }
             | Operation::CancelClosing(_)
             | Operation::ProposeRulebook(_)
             | Operation::AnswerRulebook(_)

@@ -7,6 +7,8 @@ mod agreed_spaces;
 mod agreements;
 pub(super) mod budget;
 pub(super) mod closer;
+mod closing_consents;
+mod closing_examination;
 mod closing_requests;
 mod closings;
 mod confidential;

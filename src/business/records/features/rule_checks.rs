@@ -153,7 +153,7 @@ impl Step<'_, '_> {
     }
 
     /// Returns what rules see of a `value` of `key`.
-    fn visible<'v>(&self, key: &[u8], value: Option<&'v [u8]>) -> Stored<'v> {
+    pub(super) fn visible<'v>(&self, key: &[u8], value: Option<&'v [u8]>) -> Stored<'v> {
         let is_forgettable = || {
             self.spaces
                 .of(key)

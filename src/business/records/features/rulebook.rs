@@ -187,6 +187,7 @@ impl Step<'_, '_> {
             self.spaces.declarations = Some(declarations.clone());
             let adopted = (self.block.timestamp_us, self.block.height);
             self.spaces.eras.push(adopted, declarations.clone());
+            self.end_examined_requests();
         }
 
         let stored = self.draft.head(RULEBOOK.as_bytes());

@@ -154,6 +154,7 @@ impl Step<'_, '_> {
             let used = &mut self.draft.counters.key_bytes;
             used.add(account, key_bytes);
         }
+        self.end_requests_read_by(prefix);
         self.stop_writes(prefix);
     }
 

@@ -223,6 +223,7 @@ impl Step<'_, '_> {
     pub(crate) fn clear_space(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
         self.check_vote()?;
         self.spaces.owned(prefix, self.signer)?;
+        self.end_examined_requests();
         self.removals
             .set(self.draft, Kind::Space, prefix, Some(Bytes::new()));
         Ok(())
@@ -235,6 +236,7 @@ impl Step<'_, '_> {
         }
         let requests = &mut self.spaces.requests;
         requests.remove_if(self.draft, |request| request.account == account);
+        self.end_examined_requests();
 
         let from = Some(Bytes::from_static(&[SPACE]));
         self.removals

@@ -86,8 +86,10 @@ impl Step<'_, '_> {
         let mut growth = Growth::default();
         growth.add(self.draft, self.signer.account(), key, &head, new);
         self.charge_totals(&shifts, &mut growth)?;
+        let ended = self.closings_ended_by(std::iter::once((key, new)))?;
         self.take_room(growth)?;
 
+        self.end_closings(&ended);
         self.write(key, head, new, self.recorded_signers(None));
         Ok(Bytes::from_static(result_text))
     }
@@ -211,7 +213,10 @@ impl Step<'_, '_> {
         }
         self.check_erasures(&transaction)?;
         self.charge_totals(&shifts, &mut growth)?;
+        let changes = transaction.changes.iter();
+        let ended = self.closings_ended_by(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
         self.take_room(growth)?;
+        self.end_closings(&ended);
 
         let mut keys = transaction.changes.iter();
         let reports_effects = keys.any(|(key, _)| self.is_table_key(key));

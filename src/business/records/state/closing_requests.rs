@@ -32,6 +32,13 @@ impl ClosingRequests {
         self.by_prefix.get(prefix).map(Arc::as_ref)
     }
 
+    /// Returns the request whose prefix contains `key`.
+    pub(crate) fn of(&self, key: &[u8]) -> Option<&ClosingRequest> {
+        let mut below = self.by_prefix.range::<[u8], _>((Unbounded, Included(key)));
+        let (prefix, request) = below.next_back()?;
+        key.starts_with(prefix).then_some(request.as_ref())
+    }
+
     /// Returns the prefix of a request that overlaps `prefix`.
     pub(crate) fn overlapping(&self, prefix: &[u8]) -> Option<&Bytes> {
         let all = &self.by_prefix;

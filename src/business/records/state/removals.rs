@@ -62,6 +62,12 @@ impl Removals {
         !self.0.is_empty() && self.0.contains_key(&kind.row(target))
     }
 
+    pub(crate) fn has_any(&self, kind: Kind) -> bool {
+        let start = kind.row(&[]);
+        let first = self.0.range(start.clone()..).next();
+        first.is_some_and(|(row, _)| row.starts_with(&start))
+    }
+
     /// Iterates over the prefixes that are being claimed, with the bodies of their rows.
     fn claims(&self) -> impl Iterator<Item = (&[u8], &Bytes)> {
         let start = &[REMOVAL, Kind::Claim as u8][..];

@@ -57,10 +57,17 @@ impl RuleSets {
     }
 
     /// Like [`RuleSets::of`], but also returns the space's prefix.
-    fn with_prefix(&self, key: &[u8]) -> Option<(&Bytes, &Arc<RuleSet>)> {
+    pub(crate) fn with_prefix(&self, key: &[u8]) -> Option<(&Bytes, &Arc<RuleSet>)> {
         let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
         let (prefix, current) = below.next_back()?;
         key.starts_with(prefix).then_some((prefix, &current.rules))
+    }
+
+    /// Returns the sets with their prefixes, from that of the space of `key` or else the next one.
+    pub(crate) fn starting_at(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &Arc<RuleSet>)> {
+        let first = self.with_prefix(key).map_or(key, |(prefix, _)| &prefix[..]);
+        let sets = self.0.range::<[u8], _>((Included(first), Unbounded));
+        sets.map(|(prefix, current)| (prefix, &current.rules))
     }
 
     /// See `Reader::revealed_by_writes`. The rules of each space are analysed only once.

@@ -174,7 +174,7 @@ fn erased_and_closed_keys_stay_so() {
 fn the_pages_of_a_cancelled_closing_are_converted_without_a_map() {
     let mut ledger = with_leaves(Records::new(), 20);
     let close = json!({"close": {"prefix": "a/0000"}});
-    assert_eq!(ledger.says("alice", close.clone()), "done");
+    assert_eq!(ledger.says("alice", close), "done");
     ledger.reach(b"a/0000", Phase::Copying);
     ledger.convert();
     assert!(ledger.proved_value("a/00003").is_some());
@@ -186,10 +186,11 @@ fn the_pages_of_a_cancelled_closing_are_converted_without_a_map() {
     assert!(!ledger.has_map());
 
     // A new closing waits, so that its book gets no old pages.
+    let close = json!({"close": {"prefix": "a/"}});
     assert_eq!(ledger.says("alice", close), "done");
-    assert_eq!(ledger.closing(b"a/0000").phase, Phase::Sealing);
+    assert_eq!(ledger.closing(b"a/").phase, Phase::Sealing);
     ledger.convert();
-    let archive = ledger.confirm_at_both("a/0000");
+    let archive = ledger.confirm_at_both("a/");
     for (digest, page) in archive {
         assert_ne!(digest, Digest::of(Domain::Map, &page));
     }

@@ -237,6 +237,8 @@ fn a_book_shows_other_values_only_if_it_was_closed_before_format_7() {
         let mut ledger = busy(format, 0);
         let close = bytes(&json!({"close": {"prefix": "s/1"}}));
         let agree = Operation::AgreeToClosing("s/1".into()).to_bytes().unwrap();
+        // Only format 6 takes a prefix that is itself a key. The pages keep their form.
+        ledger.format = 6;
         ledger.block(&[("alice", close), ("bob", agree)]);
         let archive = ledger.confirm_at_both("s/1");
         ledger.format = 7;

@@ -62,6 +62,7 @@ fn replay(transcript: &str) -> String {
             .map(|who| (format!("<{who}>"), key_of(who).to_string()))
             .into(),
         totals: BTreeMap::new(),
+        contents: BTreeMap::new(),
     };
     let (mut lines, mut replayed) = (transcript.lines().peekable(), Vec::new());
     while let Some(line) = lines.next() {
@@ -87,6 +88,8 @@ struct Scenario {
     /// The names that stand for public keys and for the ids of agreements, with their hex digits.
     variables: Vec<(String, String)>,
     totals: BTreeMap<String, Total>,
+    /// The names that stand for the digest of each prefix's first request, with their hex digits.
+    contents: BTreeMap<String, String>,
 }
 
 impl Scenario {
@@ -97,6 +100,14 @@ impl Scenario {
         for closing in self.ledger.ask(Query::Closings(Range::of(""))).closings {
             let name = format!("<content-{}>", closing.prefix.escape_ascii());
             command = command.replace(&name, &closing.content.unwrap_or_default().to_string());
+        }
+        for request in self.ledger.source().requests() {
+            let name = format!("<contents-{}>", request.prefix.escape_ascii());
+            let digits = request.contents().unwrap_or_default().to_string();
+            self.contents.entry(name).or_insert(digits);
+        }
+        for (name, digits) in &self.contents {
+            command = command.replace(name, digits);
         }
         let mut output = self.run(&command);
         for line in &mut output {

@@ -15,7 +15,7 @@ const KEY_ROTATION_HOURS_MAX: u32 = 10 * 365 * 24;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Config::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 19] = [
+const RARELY_SET: [&str; 17] = [
     "api_ledger_keys",
     "api_url",
     "api_proxy_certificate",
@@ -24,8 +24,6 @@ const RARELY_SET: [&str; 19] = [
     "api_key",
     "api_client_ca",
     "api_idle_seconds",
-    "ask_before_closing",
-    "closed_books",
     "datagrams",
     "datagram_loss_percent",
     "disk_free_min_mib",
@@ -202,8 +200,6 @@ mod tests {
             api_open: None,
             api_hosts: None,
             api_idle_seconds: 620,
-            ask_before_closing: true,
-            closed_books: "s3://books".into(),
             datagrams: false,
             datagram_loss_percent: 100,
             disk_free_min_mib: 4,

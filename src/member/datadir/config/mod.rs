@@ -69,12 +69,6 @@ pub struct Config {
     pub api_hosts: Option<Vec<String>>,
     /// The number of seconds after which an idle HTTP connection is closed.
     pub api_idle_seconds: u64,
-    /// Whether a closing waits for a person even if the company has written nothing there.
-    /// Otherwise the member's `archive` job consents to it.
-    pub ask_before_closing: bool,
-    /// The archive from which the member serves the keys of closed prefixes. A directory is
-    /// relative to the member's own. If it is empty, the member only says where those keys are.
-    pub closed_books: String,
     /// Whether the overlay may send small messages over UDP.
     pub datagrams: bool,
     /// The percentage of outgoing datagrams to drop deliberately, for testing.
@@ -376,8 +370,6 @@ impl Default for Config {
             api_open: Some(false),
             api_hosts: Some(Vec::new()),
             api_idle_seconds: consortium_api::Limits::default().idle.as_secs(),
-            ask_before_closing: false,
-            closed_books: String::new(),
             datagrams: true,
             datagram_loss_percent: 0,
             disk_free_min_mib: 1 << 10,

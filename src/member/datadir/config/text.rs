@@ -12,7 +12,7 @@ use super::engine_name::is_engine_name;
 use super::{Config, ConfigError, VARIABLE_PREFIX};
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 22] = [
+const MEANINGS: [(&str, &str); 20] = [
     (
         "api_ledger_keys",
         "Whether the keys of members and their named clients may use the API.",
@@ -53,14 +53,6 @@ const MEANINGS: [(&str, &str); 22] = [
     (
         "api_idle_seconds",
         "Seconds until an idle client connection is closed. Set it above a proxy's idle timeout.",
-    ),
-    (
-        "ask_before_closing",
-        "Whether a closing waits for a person even if this company has written nothing there.",
-    ),
-    (
-        "closed_books",
-        "The archive from which to serve the keys of closed prefixes, as a directory or a URL.",
     ),
     (
         "pin",
@@ -127,6 +119,11 @@ pub(super) fn merged(
 
     let mut table = defaults();
     for (key, value) in given {
+        // The guide of release 0.6.0 had every member set this, which must not stop its upgrade.
+        if key == "closed_books" {
+            continue;
+        }
+
         let Some(known) = table.get_mut(&key) else {
             return Err(refused(place, format!("unknown key `{key}`")));
         };

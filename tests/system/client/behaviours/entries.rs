@@ -300,6 +300,8 @@ fn a_closed_key_is_neither_absent_nor_the_end_of_a_listing(scene: &mut Scene<'_>
         scene.ok(&write("entries.write", &space.key(name), "paid"));
     }
     scene.run(&format!("space close {} --archive books", space.key("26/")));
+    assert_eq!(space.read(scene, "26/1"), "26/1=paid");
+    scene.place.forget_archives();
 
     assert_eq!(space.read(scene, "26/1"), "26/1 is closed");
     let listed = space.list(scene, "", &json!({}));

@@ -30,6 +30,7 @@ fn write_histories(scene: &mut Scene<'_>) {
         scene.run(&format!("submit put {key} v"));
     }
     scene.run("space close c/2/ --archive books");
+    scene.place.forget_archives();
     scene.run("history --prefix c/ --proof closed.proof --partial");
 }
 

@@ -202,6 +202,7 @@ fn a_closed_key_is_never_taken_for_an_absent_one(scene: &mut Scene<'_>) {
     }
     let count = scene.settle();
     scene.run(&format!("space close {closed} --archive books"));
+    scene.place.forget_archives();
     scene.ok(&put(&after, "open"));
     scene.settle();
 

@@ -185,7 +185,10 @@ fn decision_about(matter: Matter) -> Decision {
                 "drop the frozen records under {} once they are copied",
                 advice::word(&closing.prefix)
             ),
-            next_step: agree_to_closing(&closing.prefix),
+            next_step: format!(
+                "{}, and add `--archive URL` if this member has no `archive` job",
+                agree_to_closing(&closing.prefix)
+            ),
             ..Decision::default()
         },
         Matter::Companions(records) => Decision {

@@ -20,7 +20,7 @@ use crate::entries::{Content, Entries, Error, Hidden, Source, StoredForm, Writte
 
 const NO_BOOK: &str = "the private fields of this record are closed, and none of the members that \
     were asked serves their book, so nothing was erased. Name an archive that has it with \
-    `consortium forget KEY --archive URL`, or have one of those members set `closed_books`";
+    `consortium forget KEY --archive URL`, or have one of those members run `archive`";
 
 /// The erasable parts of all versions of one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use consortium_rulebook::{PrivateWrite, View};
 use super::open::state_of;
 use crate::entries::{Content, Entry, Hidden, Unreadable};
 
-pub(super) const CLOSED: &str = "a closed record that is not served (see the setting closed_books)";
+pub(super) const CLOSED: &str = "a closed record whose book no member serves";
 pub(super) const UNCHECKED: &str = "a record that could not be checked";
 pub(super) const NOT_RETAINED: &str = "an earlier version that is no longer available";
 

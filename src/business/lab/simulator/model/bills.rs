@@ -13,6 +13,7 @@ use crate::plan::Company;
 pub(crate) const ORDER: &str = "orders/1";
 pub(crate) const TICKETS: &str = "tickets/";
 pub(crate) const BILLS: &str = "bills/";
+pub(crate) const EARLY_BILLS: &str = "bills/1/early/";
 pub(crate) const FEES: &str = "fees/";
 /// The limit of the net amounts that are due, and also of their private costs.
 const LIMIT_CENTS: i64 = 10_000;
@@ -42,9 +43,10 @@ fields.text = 'text'
 [spaces.bills]
 owner = 'alice'
 writers = ['alice', 'bob', 'carol', 'dave']
-key = '{order}/{number}'
+key = '{order}/{period}/{number}'
 deletable = false
 fields.order = { refers_to = 'orders', fixed = true }
+fields.period = { one_of = ['early', 'late'], default = 'late' }
 fields.number = { type = 'integer', default = 'next' }
 fields.gross = { type = 'decimal', places = 2 }
 fields.retention = { type = 'decimal', places = 2, \
@@ -90,7 +92,7 @@ pub(crate) struct Bills {
     pub(crate) stored: BTreeMap<String, Object>,
     /// The prefixes of the closings, whose bills can no longer change.
     pub(crate) frozen: Vec<String>,
-    /// Whether a vote has removed data, or no member serves a book, so that a cost may be lost.
+    /// Whether a vote has removed data, so that a cost may be lost.
     pub(crate) may_lack_costs: bool,
     /// The agreements that no acceptance has failed for, oldest first.
     pub(crate) proposed: Vec<ProposedBill>,
@@ -129,6 +131,11 @@ pub(crate) fn input(gross: i64) -> String {
     let cost = GROSS_AND_COST_CENTS - gross;
     let [gross, cost] = [gross, cost].map(|cents| format!("{}.{:02}", cents / 100, cents % 100));
     format!(r#"{{"order":"1","gross":{gross},"cost":{cost}}}"#)
+}
+
+/// Like [`input`], for the only bill of the period that can be closed.
+pub(crate) fn early_input(gross: i64) -> String {
+    input(gross).replacen('{', r#"{"period":"early","#, 1)
 }
 
 /// Rounds half a cent up.
@@ -196,10 +203,10 @@ impl Bills {
             .filter(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// Returns a key that sorts after those of all earlier fees, and is the prefix of no other.
+    /// Returns a key that sorts after those of all earlier fees, and has a folder of its own.
     pub(crate) fn next_fee_key(&mut self) -> String {
         self.sent += 1;
-        format!("{FEES}{:06}", self.sent)
+        format!("{FEES}{:06}/1", self.sent)
     }
 
     /// Returns the fee of half of `count` that goes with the newest key.
@@ -215,8 +222,9 @@ impl Bills {
             let gross = cents(record.get("gross")).unwrap_or(0);
             let found = ["retention", "net"].map(|name| cents(record.get(name)));
             let number = record.get("number").unwrap_or(&Value::Null);
+            let period = record.get("period").and_then(Value::as_str);
             if found != [retention(gross), gross - retention(gross)].map(Some)
-                || *key != format!("{BILLS}1/{number}")
+                || *key != format!("{BILLS}1/{}/{number}", period.unwrap_or_default())
             {
                 faults.push(format!("{key} has the wrong figures {record:?}"));
             }
@@ -292,8 +300,7 @@ impl Bills {
     /// Judges the sums in the `list` of a party's desk. Each must include the closed bills.
     pub(crate) fn judge_sums(&self, list: &Value) -> Sums {
         let sum = |name: &str| cents(list["totals"][name].as_str()?.parse().ok().as_ref());
-        let may_lack_bills = self.may_lack_costs || !self.frozen.is_empty();
-        if may_lack_bills && sum("gross").is_none() && sum("cost").is_none() {
+        if self.may_lack_costs && sum("gross").is_none() && sum("cost").is_none() {
             return Sums::LeftOut;
         }
 

@@ -331,10 +331,7 @@ impl Model {
     pub(crate) fn events_since(&self, key: &str, origin: &Origin) -> Facts {
         let mut facts = Facts::new();
         for (index, event) in self.events.iter().enumerate() {
-            let is_lasting = matches!(
-                event.fact,
-                Fact::Closing | Fact::HistoryLimited | Fact::LostInput
-            );
+            let is_lasting = matches!(event.fact, Fact::Closing | Fact::HistoryLimited);
             let concerns_key = key == event.key || (event.is_prefix && key.starts_with(&event.key));
             if concerns_key && (is_lasting || index >= origin.first_event) {
                 facts.insert(event.fact);

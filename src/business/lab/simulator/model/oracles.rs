@@ -123,9 +123,6 @@ impl Model {
 
     /// Reports that a reader gets no value, because it cannot check a private rule.
     pub(crate) fn report_unchecked(&mut self, key: &str, detail: &str) {
-        if self.has_happened(key, Fact::DataRemoved) {
-            self.note_at(key, Fact::LostInput);
-        }
         self.report(Symptom::Uncheckable, key, &Origin::default(), detail);
     }
 
@@ -170,7 +167,8 @@ impl Model {
         }
 
         let is_right = match (view, expected) {
-            (View::Closed, _) => self.has_happened(key, Fact::Closing),
+            // Every member serves the book, unless its archive has lost it.
+            (View::Closed, _) => self.has_happened(key, Fact::ArchiveRolledBack),
             (View::Hidden, _) | (View::Absent, None) => true,
             (View::Absent, Some(_)) | (View::Present(_), None) => false,
             (View::Present(seen), Some(expected)) => {

@@ -45,13 +45,7 @@ impl Model {
 
     /// Returns whether the record is declared, not closed, and in the state that `write` needs.
     fn is_open(&self, write: &Write) -> bool {
-        // People mean `1/x` to be closed with `1`, but not `10`.
-        let key = format!("{}/", write.key);
-        let mut closings = self
-            .events
-            .iter()
-            .filter(|event| event.fact == Fact::Closing);
-        let is_closed = closings.any(|closing| key.starts_with(&format!("{}/", closing.key)));
+        let is_closed = self.has_happened(&write.key, Fact::Closing);
 
         let exists = self.content(&write.key).is_some();
         let is_mistyped = self.has_happened(&write.key, Fact::Slip(Slip::FieldName));

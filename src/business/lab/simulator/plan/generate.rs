@@ -188,6 +188,9 @@ impl Generator {
         let end = self.steps.len() + EPISODE_STEPS;
         if !featured.is_empty() {
             self.turn_to(self.spaces[0]);
+            if featured.contains(&Kind::Close) && self.dice.percent(70) {
+                self.record.number = Number::Dated;
+            }
         } else if self.dice.percent(70) || self.closed.contains(&self.record) {
             let space = self.dice.pick(&self.spaces);
             self.turn_to(space);
@@ -337,7 +340,14 @@ impl Generator {
             Kind::Close | Kind::CancelClosing => {
                 let mut request = Step::on(Company::Alice, Kind::Close, self.record);
                 self.add_fault(&mut request);
-                self.decision(request, kind)
+                let mut steps = self.decision(request, kind);
+                if let Some(last) = steps.last_mut()
+                    && last.has(Flag::Everybody)
+                    && self.dice.percent(40)
+                {
+                    last.arguments.flags.insert(Flag::Tamper);
+                }
+                steps
             }
             Kind::RemoveData | Kind::RejectBallot => {
                 let mut vote = Step::new(self.company(), Kind::RemoveData);
@@ -715,12 +725,9 @@ impl Generator {
     }
 
     fn guess_effect(&mut self, step: &Step, record: Record) {
-        if step.kind == Kind::Close && step.has(Flag::Everybody) {
-            for &number in Number::ALL {
-                if number.word().starts_with(record.number.word()) {
-                    self.closed.insert(Record { number, ..record });
-                }
-            }
+        let has_folder = record.number.word().contains('/');
+        if step.kind == Kind::Close && step.has(Flag::Everybody) && has_folder {
+            self.closed.insert(record);
         }
         if step.kind == Kind::Accept {
             let mut earlier = self.steps.iter().rev();

@@ -70,6 +70,8 @@ words! {
         One = "1",
         Nested = "1/x",
         Ten = "10",
+        /// Lies in a folder of its own, so that it can be closed with its private fields.
+        Dated = "26/1",
     }
 }
 
@@ -124,7 +126,7 @@ words! {
         Accept = "accept",
         Reject = "reject",
         Withdraw = "withdraw",
-        /// Asks or agrees to close the prefix that the record's key is.
+        /// Asks or agrees to close the record's folder. Without one, it tries the key itself.
         Close = "close",
         CancelClosing = "cancel-closing",
         /// Proposes the rulebook in effect with one `edit`.
@@ -393,8 +395,8 @@ words! {
         Invoices = "invoices",
         /// The rulebook also gets sites, and visits that refer to them.
         Visits = "visits",
-        /// A closing puts its books into archives that no member serves.
-        Unserved = "unserved",
+        /// The last company that a closing waits for changes the record before it consents.
+        Tamper = "tamper",
         /// A quote is read by a layout that was saved from another file.
         SavedLayout = "saved-layout",
         Erasable = "erasable",

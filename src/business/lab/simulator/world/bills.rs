@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use consortium_client::Keystore;
-use consortium_client::entries::{Content, Entries};
+use consortium_client::entries::Entries;
 use futures_util::future::join_all;
 use serde_json::json;
 
+use super::closing::folder_of;
 use super::copies::CATCH_UP_TIME;
 use super::ledger::{APP, POLL_PAUSE, home};
 use super::library::outcome_of;
@@ -16,7 +17,7 @@ use crate::Result;
 use crate::findings::{Fact, Symptom};
 use crate::machines::Patience;
 use crate::model::Origin;
-use crate::model::bills::{self, BILLS, FEES, ORDER, ProposedBill};
+use crate::model::bills::{self, BILLS, EARLY_BILLS, FEES, ORDER, ProposedBill};
 use crate::plan::{Company, Flag, Kind, Step, Via};
 
 /// The approximate gross amount of a bill whose step has no `count`.
@@ -51,12 +52,19 @@ impl World {
             Box::pin(self.write_tickets(&companies)).await?;
         }
 
+        let is_first =
+            companies.len() == 1 && self.model.bills.stored_under(BILLS).next().is_none();
         let mut amounts = Vec::new();
         let mut writes = Vec::new();
         for company in companies {
             let units = step.arguments.count.unwrap_or(GROSS_UNITS);
             let gross = self.model.bills.next_gross(units);
-            let write = self.new_client(company)?.write(BILLS, bills::input(gross));
+            let input = if is_first {
+                bills::early_input(gross)
+            } else {
+                bills::input(gross)
+            };
+            let write = self.new_client(company)?.write(BILLS, input);
             amounts.push(gross);
             writes.push(write.into_future());
         }
@@ -192,12 +200,12 @@ impl World {
         step.arguments.flags.insert(Flag::Everybody);
 
         let mut outcome = Outcome::Skipped;
-        for prefix in [FEES, BILLS] {
+        for prefix in [FEES, EARLY_BILLS] {
             let first = self.model.bills.stored_under(prefix).next();
-            let Some(key) = first.map(|(key, _)| key.clone()) else {
+            let Some(folder) = first.and_then(|(key, _)| folder_of(key)) else {
                 continue;
             };
-            outcome = self.close_prefix(&step, &key).await?;
+            outcome = self.close_prefix(&step, &folder).await?;
             self.check_bills().await?;
             if outcome != Outcome::Done {
                 break;
@@ -285,17 +293,13 @@ impl World {
                 continue;
             }
 
-            let mut origin = Origin::default();
-            if self.model.bills.may_lack_costs {
-                origin.facts.insert(Fact::LostInput);
-            }
             let symptom = if tasks.iter().all(|task| expected.contains(task)) {
                 Symptom::CopyLacks
             } else {
                 Symptom::CopyDiffers
             };
             let detail = format!("{company} has the tasks {tasks:?} instead of {expected:?}");
-            self.model.report(symptom, ORDER, &origin, &detail);
+            self.report_bills(symptom, &detail);
             return Ok(());
         }
     }
@@ -307,25 +311,15 @@ impl World {
 
         self.observer.make_block().await?;
         let mut stored = BTreeMap::new();
-        let mut is_unserved = false;
         for prefix in [BILLS, FEES] {
             let mut listing = self.observer.stored.list(prefix).await?;
             while let Some(entry) = listing.next().await? {
                 let key = String::from_utf8_lossy(&entry.key).into_owned();
-                if entry.content != Content::Closed {
-                    stored.insert(key, object_of(&entry).unwrap_or_default());
-                    continue;
-                }
-
-                // Totals keep the closed records, even while no member serves their book.
-                is_unserved = true;
-                let closed = self.model.bills.stored_under(&key);
-                stored.extend(closed.map(|(key, record)| (key.clone(), record.clone())));
+                stored.insert(key, object_of(&entry).unwrap_or_default());
             }
         }
         self.model.bills.frozen = self.closings_under(BILLS).await?;
-        self.model.bills.may_lack_costs =
-            is_unserved || self.model.has_happened(ORDER, Fact::DataRemoved);
+        self.model.bills.may_lack_costs = self.model.has_happened(ORDER, Fact::DataRemoved);
         let mut faults = self.model.bills.observe(stored);
         self.check_cells().await?;
 
@@ -333,7 +327,7 @@ impl World {
             // A vote can remove a private cost without its bill, and a new key may lack its secret.
             let disturbances = [Fact::DataRemoved, Fact::IdentityReplaced];
             let has_happened = |fact| self.model.has_happened(ORDER, fact);
-            let may_be_unreadable = is_unserved || disturbances.into_iter().any(has_happened);
+            let may_be_unreadable = disturbances.into_iter().any(has_happened);
 
             let mut totals = self.observer.readers[&Company::Bob].totals(ORDER).await?;
             totals.retain(|(name, _)| !name.starts_with("hours"));

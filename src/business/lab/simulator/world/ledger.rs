@@ -125,10 +125,8 @@ impl Ledger {
         fs::create_dir_all(archive(company))?;
 
         let line = format!("{PRODUCT} start --dir {}", self.member_dir(company));
-        let books = std::path::absolute(archive(company))?.display().to_string();
-        let variables = vec![("CONSORTIUM_CLOSED_BOOKS".into(), books)];
         let log = format!("logs/{company}-member");
-        let member = self.launcher.spawn(&log, words(&line), variables)?;
+        let member = self.launcher.spawn(&log, words(&line), Vec::new())?;
         self.members.insert(company, member);
         Ok(())
     }
@@ -320,6 +318,13 @@ impl Ledger {
         self.start_members(Company::ALL).await?;
         for &company in Company::ALL {
             self.run(company, "client restore").await?.success()?;
+
+            // A new member directory learns from its job where the closed books are.
+            let own = archive(company);
+            if Path::new(&own).join("books").exists() {
+                let line = format!("archive {own} --dir {}", self.member_dir(company));
+                self.run_locally(company, &line).await?;
+            }
         }
         Ok(())
     }

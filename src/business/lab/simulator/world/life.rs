@@ -6,7 +6,7 @@ use std::time::Duration;
 use consortium_client::Keystore;
 use tokio::time::Instant;
 
-use super::ledger::{APP, POLL_PAUSE, START_TIME_MAX, archive, home};
+use super::ledger::{APP, POLL_PAUSE, START_TIME_MAX, home};
 use super::observer::Observer;
 use super::{Outcome, World};
 use crate::Result;
@@ -117,51 +117,6 @@ impl World {
             .run_as(step.company, "rulebook reject proposed.toml")
             .await?;
         Ok(Outcome::from(&output))
-    }
-
-    pub(super) async fn close(&mut self, step: &Step) -> Result<Outcome> {
-        let Some(prefix) = self.model.key(step.record()) else {
-            return Ok(Outcome::Skipped);
-        };
-
-        // A prefix without records is probably mistyped, and no partner would be asked about it.
-        let has_records = self.model.keys().iter().any(|key| key.starts_with(&prefix));
-        let must_be_refused = step.kind == Kind::Close
-            && self.model.is_in_rulebook(&prefix)
-            && !self.model.has_happened(&prefix, Fact::Closing)
-            && !has_records;
-
-        self.model.note_under(&prefix, Fact::Closing);
-        let outcome = self.close_prefix(step, &prefix).await?;
-        if must_be_refused && outcome == Outcome::Done {
-            let detail = "it was closed, although it has never had a record";
-            self.model
-                .report(Symptom::EmptyClosing, &prefix, &Origin::default(), detail);
-        }
-        Ok(outcome)
-    }
-
-    pub(super) async fn close_prefix(&mut self, step: &Step, prefix: &str) -> Result<Outcome> {
-        if step.kind == Kind::Close && step.has(Flag::Everybody) && !step.has(Flag::Unserved) {
-            return self.close_with_jobs(step, prefix).await;
-        }
-
-        let mut outcome = Outcome::Skipped;
-        for company in step.companies() {
-            let option = if step.has(Flag::Unserved) {
-                format!("--archive {company}/vault")
-            } else if step.kind == Kind::Close {
-                format!("--archive {}", archive(company))
-            } else {
-                "--cancel".into()
-            };
-            let line = format!("space close {prefix} {option} --as {company}");
-            outcome = Outcome::from(&self.ledger.run_procedure(step, company, &line).await?);
-            if outcome != Outcome::Done {
-                break;
-            }
-        }
-        Ok(outcome)
     }
 
     pub(super) async fn remove_data(&mut self, step: &Step) -> Result<Outcome> {

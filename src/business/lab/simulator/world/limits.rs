@@ -44,8 +44,9 @@ impl World {
         let partner = step.arguments.with.unwrap_or(Company::Bob);
         let input = bills::input(self.model.bills.next_gross(GROSS_UNITS));
         let bill = input.replace('}', &format!(r#","number":{MISTYPED_NUMBER}}}"#));
-        let line =
-            format!("agreement propose --with {partner} put {BILLS}1/{MISTYPED_NUMBER} {bill}");
+        let line = format!(
+            "agreement propose --with {partner} put {BILLS}1/late/{MISTYPED_NUMBER} {bill}"
+        );
         let mut output = self.ledger.run_as(step.company, &line).await?;
         if let Some(id) = output.json()["id"].as_str() {
             let line = format!("agreement reject {id}");

@@ -152,7 +152,7 @@ impl<'a> Listing<'a> {
 pub(super) fn not_served(prefix: &[u8]) -> String {
     format!(
         "none of the members that were asked serves the books of the closed prefix {}. To load \
-         its records, set closed_books at one of them, then restart apply with --again",
+         its records, run `consortium archive` at one of them, then restart apply with --again",
         plain(&key_text(prefix))
     )
 }

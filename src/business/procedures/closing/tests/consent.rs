@@ -4,7 +4,6 @@ use consortium_records::{ClosingRequest, Transaction};
 
 use super::*;
 use crate::ledger::Clients;
-use crate::upgrade::NeedsUpgrade;
 
 impl Scene {
     /// Writes `key` as member 1, and returns whether the ledger has accepted that.
@@ -41,7 +40,8 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
         request: Some(request.clone()),
         owner: Some(Who::Member(scene.members[0].name.clone())),
         is_writable: true,
-        ..State::new(scene.options(1, "packs/202"))
+        reviewed_height: Height(request.written_height()),
+        ..State::new(scene.options(1, "packs/2026/"))
     };
     let decide = |change: &dyn Fn(&mut State), taken: &[Step]| {
         let mut state = usual.clone();
@@ -53,20 +53,20 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
 
     // A partner sees the effect and agrees, without asking for the closing itself.
     let reviewed = [Step::Review];
-    let noted = [Step::Review, Step::NoteArchive];
     let agree = Step::Agree(partner.clone());
     let by_job = |state: &mut State| state.options.archive = None;
     let by_vote = |state: &mut State| state.options.is_by_vote = true;
     let dry = |state: &mut State| state.options.is_dry_run = true;
     assert_decides(decide(&|_| {}, &[]), step(Step::Review));
-    assert_decides(decide(&|_| {}, &reviewed), step(Step::NoteArchive));
-    assert_decides(decide(&|_| {}, &noted), step(agree.clone()));
+    let stale = |state: &mut State| state.reviewed_height.0 -= 1;
+    assert_decides(decide(&stale, &reviewed), Err(Error::Changed));
+    assert_decides(decide(&|_| {}, &reviewed), step(agree.clone()));
     assert_decides(decide(&by_job, &reviewed), step(agree));
     assert_decides(decide(&by_vote, &reviewed), step(Step::Vote));
     assert_decides(decide(&dry, &reviewed), done(Outcome::Reviewed));
 
-    // A member that has agreed only repeats that, and a vote can pass over the request.
-    let again = Step::Agree(scene.members[0].clone());
+    // A member that has agreed only advances the request, and a vote can pass over the request.
+    let again = Step::Advance;
     let as_owner = |state: &mut State| {
         by_job(state);
         state.options.members = vec![scene.members[0].clone()];
@@ -82,12 +82,12 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
 
     // A request that has ended is not made again by the run that has seen it.
     let declined = |state: &mut State| state.update(None, None);
-    let inside = |state: &mut State| state.options.prefix = "packs/2026/".into();
+    let inside = |state: &mut State| state.options.prefix = "packs/2026/a/".into();
     let overlap = Error::OverlapsRequest {
-        prefix: "packs/2026/".into(),
+        prefix: "packs/2026/a/".into(),
         other: request.prefix.clone(),
     };
-    assert_decides(decide(&declined, &noted), Err(Error::Cancelled));
+    assert_decides(decide(&declined, &reviewed), Err(Error::Cancelled));
     assert_decides(decide(&inside, &[]), Err(overlap));
 
     // Cancellations
@@ -103,7 +103,6 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
         by_vote(state);
         state.is_ballot_open = true;
     };
-    let owners = Vec::new();
     let other = request.prefix.clone();
     assert_decides(cancelling(&|_| {}, &[]), step(scene.cancel()));
     assert_decides(cancelling(&|_| {}, &cancelled), step(Step::Reopen));
@@ -111,7 +110,7 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
     assert_decides(cancelling(&by_vote, &[]), step(Step::Vote));
     assert_decides(
         cancelling(&voting, &[Step::Vote]),
-        done(Outcome::WaitingForApproval { owners }),
+        done(Outcome::WaitingForBallot),
     );
     assert_decides(
         cancelling(&|state| state.request = None, &[]),
@@ -124,8 +123,6 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
         id: Digest::ZERO,
         waiting_for: vec![partner.name.clone()],
     };
-    let names = Vec::from_iter(scene.members.iter().map(|member| member.name.clone()));
-    let owner = Who::Member(names.join(","));
     let proposed = |state: &mut State| {
         declined(state);
         state.closing_ballot = Some(ballot.clone());
@@ -134,18 +131,6 @@ fn assert_decisions_about(scene: &Scene, request: &ClosingRequest) {
         cancelling(&proposed, &cancelled),
         Err(Error::BallotOpen(ballot.clone())),
     );
-
-    let approved = |state: &mut State| {
-        by_vote(state);
-        state.request = None;
-        state.owner = Some(owner.clone());
-        state.approvals = Some(("packs/".into(), names[..1].to_vec()));
-    };
-    let open = Error::ApprovalsOpen {
-        space: "packs/".into(),
-        asked_by: names[..1].to_vec(),
-    };
-    assert_decides(cancelling(&approved, &[]), Err(open));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -155,8 +140,12 @@ async fn interrupted_closings_wait_for_the_other_writer_and_can_be_cancelled() {
     scene.create_space("packs/", false).await;
     assert!(scene.partner_writes("packs/2026/1").await);
 
-    // The owner's slip freezes nothing, and the partner declines it.
-    let runs = scene.close(scene.options(0, "packs/202")).await;
+    let result = scene.close(scene.options(0, "packs/202")).await.result;
+    let prefix = "packs/202".into();
+    assert_decides(result, Err(Error::InsideSegment { prefix }));
+
+    // The owner's request freezes nothing, and the partner declines it.
+    let runs = scene.close(scene.options(0, "packs/2026/")).await;
     assert_eq!(runs.steps, [scene.freeze(), Step::Agree(owner.clone())]);
     let Ok(Outcome::WaitingForWriters(request)) = runs.result else {
         panic!("no request is waiting: {:?}", runs.result);
@@ -165,11 +154,7 @@ async fn interrupted_closings_wait_for_the_other_writer_and_can_be_cancelled() {
     assert!(scene.partner_writes("packs/2027/1").await);
     assert_decisions_about(&scene, &request);
 
-    let chain = scene.ledger.need_genesis().unwrap().chain();
-    let noted = locations::read(&owner.dir, &chain).unwrap();
-    assert_eq!(noted, [scene.archive(0)].into());
-
-    let declining = scene.cancelling(1, "packs/202");
+    let declining = scene.cancelling(1, "packs/2026/");
     let runs = scene.close_losing(declining, |_| false).await;
     assert_eq!(runs.steps, [scene.cancel()]);
     assert_eq!(runs.result.unwrap(), Outcome::Cancelled);
@@ -192,14 +177,15 @@ async fn interrupted_closings_wait_for_the_other_writer_and_can_be_cancelled() {
     runs.result.unwrap();
     assert!(scene.partner_writes("packs/2026/2").await);
 
-    // The last writer's run goes on to its copy.
+    // The last writer's run goes on to its copy, and the records stay until the owner has one too.
     scene.close(agreeing(0)).await.result.unwrap();
     let runs = scene.close(scene.options(1, "packs/2026/")).await;
     assert_eq!(
         runs.steps,
         [vec![Step::Agree(partner)], scene.copying(1)].concat()
     );
-    runs.closed();
+    assert!(matches!(runs.result, Ok(Outcome::WaitingForMembers(_))));
+    scene.close(scene.options(0, "packs/2026/")).await.closed();
     let due = Content::Value("due".into());
     assert_eq!(scene.archived(1, "packs/2026/2").await, due);
 
@@ -228,7 +214,7 @@ async fn a_closing_that_an_old_format_has_begun_continues_after_the_upgrade() {
     for prefix in ["packs/2026/", "packs/2027/"] {
         let runs = scene.close(scene.options(0, prefix)).await;
         assert_eq!(runs.steps, []);
-        assert_decides(runs.result, Err(NeedsUpgrade.into()));
+        assert_decides(runs.result, Err(Error::NeedsUpgrade));
     }
 
     scene.running.upgrade().await;

@@ -124,6 +124,7 @@ impl Scene {
         Options {
             prefix: prefix.into(),
             archive: Some(self.archive(number)),
+            job_archives: [self.archive(number)].into(),
             members: vec![self.members[number].clone()],
             ..Options::default()
         }
@@ -151,7 +152,12 @@ impl Scene {
         runs.steps.retain(|step| {
             !matches!(
                 step,
-                Step::Review | Step::NoteArchive | Step::Seal | Step::Drop | Step::Reopen
+                Step::Review
+                    | Step::NoteArchive
+                    | Step::Advance
+                    | Step::Seal
+                    | Step::Drop
+                    | Step::Reopen
             )
         });
         Runs {
@@ -252,31 +258,18 @@ async fn each_state_of_a_closing_has_one_next_step() {
         open(state);
         state.options.is_by_vote = true;
     };
-    let joint = |state: &mut State| {
-        open(state);
-        state.awaited_owners = vec!["bob".into()];
-    };
     let test_ledger = |state: &mut State| {
         state.options.is_test_ledger = true;
         state.options.members.push(bob.clone());
     };
-    let both_owners = |state: &mut State| {
-        joint(state);
-        test_ledger(state);
-    };
     let frozen = [scene.freeze()];
-    let waiting = |owners: &[&str]| {
-        let owners = owners.iter().map(ToString::to_string).collect();
-        done(Outcome::WaitingForApproval { owners })
-    };
     assert_decides(decide(&open, &[]), step(scene.freeze()));
     assert_decides(decide(&by_vote, &[]), step(Step::Vote));
-    assert_decides(decide(&by_vote, &[Step::Vote]), waiting(&[]));
-    assert_decides(decide(&joint, &frozen), waiting(&["bob"]));
     assert_decides(
-        decide(&both_owners, &frozen),
-        step(Step::FreezeAs(bob.clone())),
+        decide(&by_vote, &[Step::Vote]),
+        done(Outcome::WaitingForBallot),
     );
+    assert_decides(decide(&open, &frozen), Err(Error::Cancelled));
 
     // Refusals, and responses that are too old to decide on
     let outside = |state: &mut State| {
@@ -337,26 +330,26 @@ async fn each_state_of_a_closing_has_one_next_step() {
     let mut listed = Box::new(sample.clone());
     listed.confirmations = confirmed.clone();
     let waiting_for_members = || done(Outcome::WaitingForMembers(listed.clone()));
-    assert_decides(decide(&no_copy, &[]), step(Step::Confirm(me.clone())));
     assert_decides(decide(&moved, copied), step(Step::Confirm(me.clone())));
     assert_decides(decide(&agreed, &[]), step(Step::Claim(me.clone())));
     assert_decides(decide(&agreed, copied), waiting_for_members());
     assert_decides(decide(&agreed_again, &[]), waiting_for_members());
 
-    // A location is withdrawn only on request.
-    let withdrawn = |state: &mut State| {
-        agreed_again(state);
-        state.options.withdraws_copies = true;
+    // Without a copy, a member only consents to a closing that a vote has begun.
+    let voted = |state: &mut State| {
+        no_copy(state);
+        closing_of(state).closed_by.client.0 = Digest::ZERO;
     };
-    assert_decides(decide(&withdrawn, &[]), step(Step::Confirm(me.clone())));
+    let unconfirmed = Outcome::WaitingForMembers(Box::new(sample.clone()));
+    assert_decides(decide(&no_copy, &[]), done(unconfirmed));
+    assert_decides(decide(&voted, &[]), step(Step::Confirm(me.clone())));
 
     // The effect comes before the first consent, and the archive is noted once it is ours.
     let claim = Step::Claim(me.clone());
     let claimed = [Step::Review, claim.clone()];
     assert_decides(decide_after(&open, &[]), step(Step::Review));
     assert_decides(decide_after(&by_vote, &[]), step(Step::Review));
-    assert_decides(decide_after(&sealing, &[]), step(Step::Review));
-    assert_decides(decide_after(&no_copy, &[]), step(Step::Review));
+    assert_decides(decide_after(&voted, &[]), step(Step::Review));
     assert_decides(decide_after(&agreed, &[]), step(claim));
     assert_decides(decide_after(&agreed, &claimed), step(Step::NoteArchive));
 
@@ -392,6 +385,15 @@ async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_f
     );
     runs.closed();
     assert_eq!(scene.archived(0, "plain/1").await, paid());
+
+    let mistyped = Options {
+        archive: Some(scene.archive(7)),
+        job_archives: BTreeSet::new(),
+        ..scene.options(0, "plain/")
+    };
+    let refused = Close::new(&scene.ledger, mistyped, Local(scene.members.clone()));
+    assert!(matches!(refused, Err(AccessError::OtherArchive { .. })));
+    assert!(!scene.running.path("archive-7").exists());
 
     scene.create_space("people/", true).await;
     let entries = scene.entries().await;
@@ -463,7 +465,8 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     let runs = scene.close(both).await;
     let steps = [
         scene.freeze(),
-        Step::FreezeAs(scene.members[1].clone()),
+        Step::Agree(scene.members[0].clone()),
+        Step::Agree(scene.members[1].clone()),
         Step::CopyPages,
         Step::StoreAnchor,
         Step::Confirm(scene.members[0].clone()),
@@ -472,21 +475,21 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     assert_eq!(runs.steps, steps);
     runs.closed();
 
-    // Otherwise the first owner freezes nothing. Its request counts as its consent.
+    // Otherwise the first owner freezes nothing.
     let runs = scene.close(scene.options(0, "joint/b/")).await;
-    assert_eq!(runs.steps, [scene.freeze()]);
-    let owners = names[1..].to_vec();
-    assert_eq!(runs.result.unwrap(), Outcome::WaitingForApproval { owners });
+    assert_eq!(runs.steps, steps[..2]);
+    let Ok(Outcome::WaitingForWriters(request)) = runs.result else {
+        panic!("no request is waiting: {:?}", runs.result);
+    };
+    assert_eq!(request.awaited, names[1..]);
 
     let runs = scene.close(scene.options(1, "joint/b/")).await;
-    assert_eq!(
-        runs.steps,
-        [vec![scene.freeze()], scene.copying(1)].concat()
-    );
-    runs.closed();
+    assert_eq!(runs.steps, [&steps[2..3], &scene.copying(1)].concat());
+    assert!(matches!(runs.result, Ok(Outcome::WaitingForMembers(_))));
 
     let mut borrowing = scene.options(0, "joint/b/");
     borrowing.archive = Some(scene.archive(1));
+    borrowing.job_archives.insert(scene.archive(1));
     let result = scene.close(borrowing).await.result;
     assert!(matches!(result, Err(Error::ForeignCopy { keeper, .. }) if keeper == names[1]));
 
@@ -507,8 +510,7 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
     };
     let runs = scene.close_losing(voting(1), |_| false).await;
     assert_eq!(runs.steps, [Step::Vote]);
-    let owners = Vec::new();
-    assert_eq!(runs.result.unwrap(), Outcome::WaitingForApproval { owners });
+    assert_eq!(runs.result.unwrap(), Outcome::WaitingForBallot);
     let Some(Event::Voted {
         decision: Decision {
             done: Done::Open { ballot, .. },
@@ -522,11 +524,7 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
 
     // A repeated run reports the same ballot, instead of failing because the member has voted.
     let repeated = scene.close_losing(voting(1), |_| false).await;
-    let owners = Vec::new();
-    assert_eq!(
-        repeated.result.unwrap(),
-        Outcome::WaitingForApproval { owners }
-    );
+    assert_eq!(repeated.result.unwrap(), Outcome::WaitingForBallot);
     let Some(Event::Voted { decision, .. }) = repeated.events.last() else {
         panic!("the ballot was not reported: {:?}", repeated.events);
     };
@@ -551,6 +549,6 @@ async fn interrupted_closings_wait_for_every_joint_owner_or_for_the_vote() {
         ..scene.options(0, "dev/")
     };
     let runs = scene.close(everybody).await;
-    assert_eq!(runs.steps, [&[Step::Vote], &steps[2..]].concat());
+    assert_eq!(runs.steps, [&[Step::Vote], &steps[3..]].concat());
     runs.closed();
 }

@@ -14,9 +14,9 @@ use crate::shared::entry_advice;
 use crate::shared::explain::Explain;
 use crate::shared::reads::source::KEY_LIMITS;
 
-const FROM_KEEPER: &str = "list a member that keeps the book with --api. One that keeps it in a \
-    bucket must set `closed_books`. Or copy the directory `books` from its archive to yours, \
-    without the objects named `keeper`. See docs/operate/books.md";
+const FROM_KEEPER: &str = "list a member that keeps the book with --api. Or copy the directory \
+    `books` from its archive to yours, without the objects named `keeper`. See \
+    docs/operate/books.md";
 
 pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
     match error {
@@ -68,7 +68,11 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             "nothing was closed, because the prefix has no records, and could never get any",
             "check the prefix, or add --force if it is right",
         ),
-        Error::NeedsUpgrade(error) => error.explain(),
+        Error::NeedsUpgrade => Failure::refused(
+            ErrorName::NeedsUpgrade,
+            "this ledger must be upgraded to format 7 or later before a closing can proceed",
+            next!["each operator runs ", on_ledger("upgrade consent")],
+        ),
         Error::BallotOpen(ballot) => Failure::refused(
             ErrorName::CannotCancel,
             format!(
@@ -83,16 +87,26 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 for_partner(format!("ballot reject {}", ballot.id))
             ],
         ),
-        Error::ApprovalsOpen { space, asked_by } => {
-            let space = terminal::bytes(&space);
-            let asked_by = terminal::line(&asked_by.join(", "));
-            let what = format!(
-                "nothing was cancelled: a request of {asked_by} waits for the other owners of \
-                 {space}, and it may be for this closing"
-            );
-            let next = "have an owner run this command without --vote";
-            Failure::refused(ErrorName::CannotCancel, what, next)
-        }
+        Error::InsideSegment { prefix } => Failure::refused(
+            ErrorName::ClosingUnsafe,
+            format!(
+                "cannot close {}: it would also take longer names, because it ends inside a \
+                 segment of the keys",
+                subject::of(&prefix)
+            ),
+            "end the prefix with '/'",
+        ),
+        Error::Needed { reason } => Failure::refused(
+            ErrorName::NotFinished,
+            format!("nothing was closed, because {}", terminal::line(&reason)),
+            "finish that record, or close it first. The rulebook's setting `finished` says when a \
+             record no longer needs others",
+        ),
+        Error::Changed => Failure::refused(
+            ErrorName::NotConfirmed,
+            "no consent was given, because a record has been written since the effect was shown",
+            "review the records, and repeat this command",
+        ),
         Error::HiddenName { space } => Failure::refused(
             ErrorName::MustCloseWholeSpace,
             "nothing was closed, because the space hides its keys, so that it can be closed only \
@@ -135,7 +149,8 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             ErrorName::InvalidResponse,
             "the members no longer report this closing",
             next![
-                "if it was cancelled or has expired, nothing is left to do. Check that with ",
+                "a write, a cancellation or the deadline has ended it, so its owner must ask \
+                 again. Check that with ",
                 on_ledger("space show")
             ],
         ),
@@ -147,8 +162,8 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
                 terminal::bytes(keeper.as_bytes())
             ),
             format!(
-                "give an archive that you control, or consent without a copy with --no-copy. If \
-                 you have copied their objects to your own archive, delete {object} there"
+                "give an archive that you control. If you have copied their objects to your own \
+                 archive, delete {object} there"
             ),
         ),
         Error::NotServed { keepers, is_noted } => {
@@ -195,6 +210,20 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
         AccessError::Rulebook(error) => entry_advice::of_entries(*error, Some(targets), None),
         AccessError::Book(error) => error.explain(),
         AccessError::Anchor(error) => error.explain(),
+        AccessError::OtherArchive { own } => Failure::refused(
+            ErrorName::ForeignBook,
+            format!(
+                "a book can go only to this member's own archive, which is {}",
+                terminal::line(&Vec::from_iter(own).join(" or "))
+            ),
+            "name that archive, or leave out --archive. To add an archive, first run `consortium \
+             archive URL --dir MEMBER_DIR`",
+        ),
+        AccessError::Locations(error) => Failure::refused(
+            ErrorName::SystemError,
+            format!("the list of the member's archives cannot be read: {error}"),
+            "check books.json and the directory `databases` in the member's directory",
+        ),
     }
 }
 

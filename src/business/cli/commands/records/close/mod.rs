@@ -26,6 +26,7 @@ use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::values::key_of;
 use consortium_cli::shell::{procedure, signing, terminal};
 use consortium_crypto::SecretKey;
+use consortium_node::jobs;
 use consortium_procedures::{Observer, RunError};
 use consortium_records::{CLOSING_WAIT_SECONDS, Closing, ClosingRequest};
 use serde_json::{Value, json};
@@ -35,21 +36,19 @@ use crate::shared::effects;
 
 pub(crate) const HELP: &str = "\
 The owner of the space runs this once. Each company that has written there consents once, with this
-command or at its desk. The `archive` jobs do the rest, including private fields and documents. With
-the directory of a `dev` ledger, one run does everything. It is safe to interrupt and to repeat.
+command or at its desk, and any write before the last consent ends the request. The `archive` jobs
+do the rest, including private fields and documents. With the directory of a `dev` ledger and
+--archive, one run does everything. It is safe to interrupt and to repeat.
 
-Example:  consortium space close invoices/2026/ --archive s3://books/ledger --as alice";
+Example:  consortium space close invoices/2026/ --as alice";
 
 #[derive(Debug, Args)]
 pub(crate) struct CloseArgs {
-    /// The prefix of a space, or a longer one inside it.
+    /// The prefix of a space, or a longer one inside it that ends with '/'.
     prefix: String,
-    /// Copy to this directory, s3://…, gs://… or az://… [default: leave it to the `archive` job].
+    /// Copy the book to the member's archive now [default: leave it to the `archive` job].
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
-    /// Consent without making a copy, and withdraw the copy that this member has confirmed.
-    #[arg(long)]
-    no_copy: bool,
     /// Accept a copy that lacks forgettable values which no member has.
     #[arg(long)]
     allow_missing_values: bool,
@@ -57,7 +56,7 @@ pub(crate) struct CloseArgs {
     #[arg(long)]
     vote: bool,
     /// Cancel the closing before its records are dropped, or decline the request for it.
-    #[arg(long, conflicts_with_all = ["no_copy", "dry_run"])]
+    #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
     /// Proceed even if the prefix is empty.
     #[arg(long)]
@@ -73,7 +72,7 @@ pub(crate) struct CloseArgs {
 
 impl CloseArgs {
     pub(super) fn written_archive(&self) -> Option<&str> {
-        if self.no_copy || self.cancel || self.preview.dry_run {
+        if self.cancel || self.preview.dry_run {
             return None;
         }
         self.archive.as_deref()
@@ -176,16 +175,20 @@ struct Further<'a> {
 
 fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Options, Failure> {
     let members = signing::members(common)?.into_iter();
+    let members = Vec::from_iter(members.map(|(name, dir)| Member { name, dir }));
+    let job_archives = members
+        .iter()
+        .flat_map(|member| jobs::archive_names(&member.dir));
     Ok(Options {
         prefix,
         archive: args.written_archive().map(str::to_owned),
-        withdraws_copies: args.no_copy,
+        job_archives: job_archives.collect(),
         allows_missing_values: args.allow_missing_values,
         is_by_vote: args.vote,
         is_cancellation: args.cancel,
         is_dry_run: args.preview.dry_run,
         is_forced: args.force,
-        members: members.map(|(name, dir)| Member { name, dir }).collect(),
+        members,
         is_test_ledger: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
     })
 }
@@ -236,13 +239,15 @@ async fn run<'a>(
 
 fn note_next_steps(args: &CloseArgs, outcome: &Outcome) {
     match outcome {
-        Outcome::WaitingForApproval { owners } if !args.cancel => note_missing_approval(owners),
+        Outcome::WaitingForBallot if !args.cancel => {
+            say("next: once the others have approved, repeat this command");
+        }
         Outcome::WaitingForWriters(request) => note_missing_writers(request),
         Outcome::WaitingForMembers(closing) => note_missing_members(closing),
         Outcome::Cancelled => say(
             "note: if members have made copies for this closing, their `archive` jobs remove them",
         ),
-        Outcome::WaitingForApproval { .. }
+        Outcome::WaitingForBallot
         | Outcome::Reviewed
         | Outcome::Done(_)
         | Outcome::NothingToCancel => {}
@@ -339,8 +344,8 @@ impl Printer<'_> {
                 let effect = self.effect.as_deref();
                 (json!({}), effect.map(effects::describe).unwrap_or_default())
             }
-            Outcome::WaitingForApproval { owners } => (
-                with("awaited_owners", json!(owners)),
+            Outcome::WaitingForBallot => (
+                effects::prefix_json(&self.prefix),
                 format!("{prefix} is not frozen yet"),
             ),
             Outcome::WaitingForWriters(request) => (
@@ -404,15 +409,12 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
                 if self.must_ask && !self.is_dry_run {
                     effects::show(&effect);
                 }
-                if self.companion.is_none() {
-                    warn_of_longer_names(&self.prefix);
-                }
                 self.effect = Some(effect);
             }
             Event::NoRecords => say("warning: the prefix has no records, and could never get any"),
             Event::ArchiveNotNoted { dir, error } => say(format!(
-                "warning: cannot note the archive in {}: {error}. The `archive` job will look \
-                 after this copy only if it writes to the same archive",
+                "warning: cannot note the archive in {}: {error}. The member will serve this \
+                 copy only if its `archive` job writes to the same archive",
                 dir.display()
             )),
             Event::Voted { name, decision } => {
@@ -438,24 +440,11 @@ impl Observer<Close<'_, ChosenSigners<'_>>> for Printer<'_> {
     }
 }
 
-/// Warns if `prefix` may end in the middle of a name, as `2026/1` does in `2026/10/`.
-fn warn_of_longer_names(prefix: &[u8]) {
-    if !prefix.last().is_some_and(u8::is_ascii_alphanumeric) {
-        return;
-    }
-
-    let prefix = terminal::bytes(prefix);
-    say(format!(
-        "warning: {prefix} also covers longer names, such as {prefix}0/. To leave those open, end \
-         the prefix with a separator, as in {prefix}/"
-    ));
-}
-
 fn note_missing_writers(request: &ClosingRequest) {
     say(format!(
         "note: nothing is frozen yet. The closing is waiting for {} to consent with the same \
-         command or at the desk, or to decline with --cancel. The `archive` jobs then make the \
-         copies",
+         command or at the desk, or to decline with --cancel. Any write under the prefix ends the \
+         request",
         terminal::line(&request.awaited.join(","))
     ));
 }
@@ -473,20 +462,7 @@ fn note_missing_members(closing: &Closing) {
     if let Some(ready_us) = closing.ready_us {
         let time = time::write(ready_us.saturating_add(CLOSING_WAIT_SECONDS * 1_000_000));
         say(format!(
-            "note: enough members have consented, so the wait ends at {time} at the latest"
+            "note: enough members have their copies, so the wait ends at {time} at the latest"
         ));
     }
-}
-
-fn note_missing_approval(owners: &[String]) {
-    if owners.is_empty() {
-        say("next: once the others have approved, repeat this command so that the copy is made");
-        return;
-    }
-
-    say(format!(
-        "note: the space is owned jointly, and nothing is closed yet. It is waiting for {} to run \
-         the same command",
-        terminal::line(&owners.join(","))
-    ));
 }
