@@ -44,7 +44,7 @@ pub struct Field {
 /// The values of a field of the type `member`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Companies {
-    /// The companies that the file names, which are [`Rulebook::members`](crate::Rulebook::members).
+    /// The companies that the file names. See [`Rulebook::members`](crate::Rulebook::members).
     Named,
     /// The companies of one group.
     Group(BTreeSet<String>),

@@ -221,8 +221,9 @@ impl Api {
 
         let wanted = BTreeSet::from_iter(names);
         let mut list = self.signers(limit).await?;
-        list.signers
-            .retain(|it| wanted.contains(&it.name) || wanted.contains(&it.key.to_string()));
+        list.signers.retain(|entry| {
+            wanted.contains(&entry.name) || wanted.contains(&entry.key.to_string())
+        });
         Ok(list)
     }
 

@@ -3,13 +3,13 @@
 //! It has the company's identity key and the genesis file, like the directory of a member. In place
 //! of a member's settings, it has a small file that says where the members are.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
-use crate::member_dir::FileError;
+use crate::member_dir::{FileError, read_text};
 
 /// The name of the file in the partner's directory.
 pub const PARTNER_FILE: &str = "partner.toml";
@@ -32,7 +32,7 @@ impl PartnerSettings {
             return Ok(None);
         }
 
-        let text = fs::read_to_string(&path).map_err(FileError::at(&path))?;
+        let text = read_text(&path)?;
         let settings = toml::from_str(&text).map_err(io::Error::other);
         settings.map(Some).map_err(FileError::at(&path))
     }

@@ -66,6 +66,7 @@ const LONG_PAGES: &[&str] = &[
     "docs/use/confidential.md",
     "docs/use/desk.md",
     "docs/use/documents.md",
+    "docs/use/partners.md",
     "docs/use/private-fields.md",
     "docs/use/sql.md",
 ];
@@ -123,6 +124,7 @@ pages! {
     use_rules: "docs/use/rules.md",
     use_computed: "docs/use/computed.md",
     use_actions: "docs/use/actions.md",
+    use_partners: "docs/use/partners.md",
     use_safeguards: "docs/use/safeguards.md",
     use_agreements: "docs/use/agreements.md",
     use_postgres: "docs/use/postgres.md",

@@ -80,9 +80,8 @@ impl Desk {
                 .await?;
             let mut found = Vec::new();
             for wanted in &mentions.clients_and_keys {
-                let mut all = existing.signers.iter();
-                let entry =
-                    all.find(|it| it.name == *wanted || wanted.parse().ok() == Some(it.key));
+                let key = wanted.parse().ok().or(existing.key_of(wanted));
+                let entry = key.and_then(|key| existing.entry_of(&key));
                 found.extend(entry.map(|entry| entry.name.clone()));
             }
             // A client also signs for its company, so it is the better guess if room is short.

@@ -31,7 +31,7 @@ fn a_partner_is_asked_only_about_its_own_spaces() {
     ] {
         assert_eq!(ledger.approve(company, &open), result);
     }
-    assert_eq!(ledger.says("haulier", put("receipts/1", "1")), "done");
+    assert_eq!(ledger.says("haulier", put("receipts/1", "{}")), "done");
 
     let notes = terms("notes/", "alice", &["alice", "bob"]);
     let open = ledger.open_proposal("alice", &ledger.second_edition(&[notes.clone(), receipts]));
@@ -53,7 +53,7 @@ fn a_partner_is_asked_only_about_its_own_spaces() {
 #[test]
 fn a_rule_knows_the_present_companies_from_format_7() {
     let mut rules = RuleSet::large(Revision::Fourth);
-    rules.add("it is a company", "company(new)").unwrap();
+    rules.add("it is a company", "company(new.text)").unwrap();
     let mut names = terms("names/", "alice", &["alice"]);
     names.rule_set = rules.to_bytes().into();
 
@@ -70,7 +70,7 @@ fn a_rule_knows_the_present_companies_from_format_7() {
         ("alice/shop", "rule"),
         ("nobody", "rule"),
     ] {
-        let write = put("names/1", &format!("{name:?}"));
+        let write = put("names/1", &json!({"text": name}).to_string());
         assert_eq!(ledger.says("alice", write), code, "{name}");
     }
 }

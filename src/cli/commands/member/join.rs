@@ -39,7 +39,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     tags: Vec<String>,
-    /// Join as a partner, which runs no member and has no vote.
+    /// Join as a small partner, which runs no member and has no vote.
     #[arg(long, conflicts_with_all = ["address", "tags", "pin"])]
     partner: bool,
     #[command(flatten)]

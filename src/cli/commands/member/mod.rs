@@ -47,7 +47,7 @@ use crate::shell::target::Targets;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// List the members, the partners and the open ballots.
+    /// List the members, the small partners and the open ballots.
     #[command(after_help = "Example:  consortium member list -o json")]
     List {
         /// Also print the audit trail.
@@ -69,7 +69,7 @@ pub(crate) enum MemberCommand {
         identity: String,
         #[command(flatten)]
         invited: InvitedName,
-        /// Admit it at once as a partner without a vote, whose quota this member bears.
+        /// Admit it without a ballot as a small partner, whose quota this member bears.
         #[arg(long, requires = "name")]
         partner: bool,
     },
@@ -79,7 +79,7 @@ pub(crate) enum MemberCommand {
                       http://host:7200"
     )]
     Join(join::JoinArgs),
-    /// Change a partner's sponsor. The partner runs this first, and then the new sponsor.
+    /// Change a small partner's sponsor. The partner runs this first, and then that member.
     #[command(after_help = "Example:  consortium member sponsor haulier bob --dir haulier")]
     Sponsor {
         /// The partner's name.
@@ -87,7 +87,7 @@ pub(crate) enum MemberCommand {
         /// The name of the member that will bear its quota.
         sponsor: String,
     },
-    /// Stop the writes of a partner that this member sponsors, or withdraw its invitation.
+    /// Stop the writes of this member's small partner, or withdraw its invitation.
     #[command(after_help = "Example:  consortium member suspend haulier --dir alpha")]
     Suspend {
         /// The partner's name.
@@ -96,7 +96,7 @@ pub(crate) enum MemberCommand {
     /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
     CaughtUp,
-    /// Propose to remove a member or a partner.
+    /// Propose to remove a member or a small partner.
     #[command(after_help = "Example:  consortium member remove bob --dir ledger")]
     Remove {
         /// The member's name, or its id or the first digits of it.
@@ -106,13 +106,13 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         gone: bool,
     },
-    /// Propose to replace a member with a new one, or the lost key of a partner.
+    /// Propose to replace a member with a new one, or the lost key of a small partner.
     #[command(after_help = "Example:  consortium member replace bob KEY --dir ledger")]
     Replace {
         /// The member to replace, by name, or by its id or the first digits of it.
         #[arg(value_name = "NAME|ID")]
         old: String,
-        /// The identity key or the public file of the new member, or the consent of a partner's key.
+        /// The new member's identity key or public file, or the consent of a partner's new key.
         #[arg(value_name = "KEY|FILE")]
         new: String,
         #[command(flatten)]

@@ -53,11 +53,13 @@ impl Applicant {
 /// Creates the directory of the partner `name`, or joins the ledger if it already has a key.
 pub(super) async fn join<K: Keys>(common: &Common, name: String) -> Result<(), Failure> {
     let dir = &own_folder(common)?;
-    let genesis = packaged::given_genesis(common)?;
-    let Some(genesis) = genesis.filter(|_| common.lists_members()) else {
-        let what = "a new partner needs the genesis file and the address of a member";
-        let next = "add --genesis FILE --api URL";
-        return Err(Failure::usage(ErrorName::MissingArgument, what, next));
+    let genesis = match packaged::given_genesis(common)? {
+        Some(genesis) if common.lists_members() => genesis,
+        Some(_) | None => {
+            let what = "a new partner needs the genesis file and the address of a member";
+            let next = "add --genesis FILE --api URL";
+            return Err(Failure::usage(ErrorName::MissingArgument, what, next));
+        }
     };
 
     let is_new = !member_dir::has_keys(dir);
@@ -228,7 +230,10 @@ pub(super) async fn without_member(
         return Ok(None);
     };
     let list = targets.membership(false).await?;
-    let has_member = list.members.iter().any(|it| it.identity == partner.key);
+    let has_member = list
+        .members
+        .iter()
+        .any(|member| member.identity == partner.key);
     Ok((!has_member).then_some(partner))
 }
 

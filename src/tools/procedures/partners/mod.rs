@@ -91,7 +91,7 @@ pub async fn invite(
     let list = ledger.membership(false).await?;
     let mut invited = list.invited_partners.iter();
     let is_invited =
-        invited.any(|it| it.name == name && it.key == key && it.sponsor == sponsor_name);
+        invited.any(|open| open.name == name && open.key == key && open.sponsor == sponsor_name);
     let (height, joined) = find(ledger, name).await?;
     if is_invited || joined.is_some_and(|partner| partner.key == key) {
         return Ok(Change::InEffect { height });
@@ -160,7 +160,7 @@ pub async fn suspend(ledger: &Ledger, sponsor: &SecretKey, name: &str) -> Result
 
     let signer = own_name(ledger, sponsor).await?;
     let mut invited = ledger.membership(false).await?.invited_partners.into_iter();
-    let Some(own) = invited.find(|it| it.name == name && it.sponsor == signer) else {
+    let Some(own) = invited.find(|open| open.name == name && open.sponsor == signer) else {
         return Err(Error::NoPartner { name: name.into() });
     };
     let act = PartnerAct::Withdraw {

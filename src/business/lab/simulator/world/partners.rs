@@ -19,8 +19,10 @@ use crate::plan::{Company, Flag, Kind, Step};
 
 impl World {
     pub(super) async fn admit_partner(&mut self, step: &Step) -> Result<Outcome> {
-        let name = NAMES.get(self.model.partners.len());
-        let Some(&name) = name.filter(|_| self.model.rulebook.has_partners) else {
+        if !self.model.rulebook.has_partners {
+            return Ok(Outcome::Skipped);
+        }
+        let Some(&name) = NAMES.get(self.model.partners.len()) else {
             return Ok(Outcome::Skipped);
         };
 
