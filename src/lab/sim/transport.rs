@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use consortium_blocks::codec;
+use consortium_blocks::{CheckedBatch, codec};
 use consortium_committee::{Kind, MemberId, ViewId, Vote};
 use consortium_crypto::{Check, Digest};
 use consortium_fsm as fsm;
@@ -144,6 +144,13 @@ impl World {
     pub(crate) fn send_plain(&mut self, from: usize, to: To<MemberId>, message: Message) {
         if let Message::Batch(batch) = &message {
             self.oracle.copies.sent(from, batch);
+            let chain = self.ground.view.chain();
+            let bounds = self.ground.genesis.parameters.bounds();
+            if self.oracle.is_faulty(from)
+                && let Ok((batch, _)) = CheckedBatch::decode(batch.clone(), chain, &bounds)
+            {
+                self.oracle.copies.replayed(&batch);
+            }
         }
 
         #[cfg(test)]

@@ -11,6 +11,9 @@
 //!   For example, the member lags, or has skipped the block by loading a checkpoint. This counts
 //!   once for each member, until the batch is ordered again or the member restarts.
 //!
+//! A member that restarts forgets which batches were ordered. A faulty member that replays one of
+//! them can therefore have it ordered once more for each restart.
+//!
 //! If a client's retry would produce the same batch again, the pool pads that batch by repeating
 //! one group. Each earlier form of the batch allows one such repetition.
 
@@ -58,6 +61,8 @@ pub(crate) struct Copies {
     unfinished: BTreeMap<Bytes, Unfinished>,
     /// The digests of the groups in each batch that has ever been unfinished.
     forms: BTreeSet<Vec<Digest>>,
+    /// The transactions that were in the chain at the last restart, and have not been replayed yet.
+    forgotten: BTreeSet<Name>,
 }
 
 impl Copies {
@@ -95,6 +100,19 @@ impl Copies {
     pub(super) fn started(&mut self, member: usize) {
         for batch in self.unfinished.values_mut() {
             batch.spent.remove(&member);
+        }
+
+        let ordered = self.tallies.iter().filter(|(_, tally)| tally.copies > 0);
+        self.forgotten = ordered.map(|(name, _)| *name).collect();
+    }
+
+    /// Records that a faulty member has sent `batch`.
+    pub(crate) fn replayed(&mut self, batch: &CheckedBatch) {
+        for name in batch.groups.iter().flat_map(names) {
+            if self.forgotten.remove(&name) {
+                let tally = self.tallies.entry(name).or_default();
+                tally.retries += tally.copies.min(COPIES_MAX);
+            }
         }
     }
 
@@ -268,6 +286,19 @@ mod tests {
             copies.applied(0, HEIGHT);
             copies.started(restarted);
             copies.sent(0, &batch(&[BUSY, EXPIRED]).bytes);
+            assert_eq!(allowed(copies), expected);
+        }
+    }
+
+    #[test]
+    fn a_replay_allows_the_same_copies_again_only_after_a_restart() {
+        for (has_restarted, expected) in [(false, [0, 0]), (true, [0, COPIES_MAX])] {
+            let mut copies = at_the_limit(&[&[BUSY], &[EXPIRED]]);
+            if has_restarted {
+                copies.started(0);
+            }
+            copies.replayed(&batch(&[EXPIRED]));
+            copies.replayed(&batch(&[EXPIRED]));
             assert_eq!(allowed(copies), expected);
         }
     }
