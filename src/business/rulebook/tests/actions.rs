@@ -183,17 +183,20 @@ fn a_deadline_is_a_time_or_the_end_of_a_day_in_the_time_zone() {
 }
 
 #[test]
-fn only_the_payer_is_asked_to_certify_and_only_once() {
+fn only_the_payer_is_asked_to_certify_and_only_until_a_later_certificate() {
     let book = parse(CONSTRUCTION);
     let certify = &book.space("applications").actions[0];
     assert!(certify.is_task);
     assert_eq!(certify.reference.as_deref(), Some("application"));
-    assert_eq!(Vec::from_iter(&certify.looks_up), ["certificates"]);
+    assert_eq!(
+        Vec::from_iter(&certify.looks_up),
+        ["certificates", "orders"]
+    );
     let premises = certify.premises.iter();
     let totals = premises.filter_map(|premise| Some((&premise.references, premise.total.clone()?)));
     assert_eq!(
         Vec::from_iter(totals),
-        [(&Vec::new(), "certificates".into())]
+        [(&vec!["order".to_owned()], "answered".into())]
     );
     assert!(
         book.space("orders")
@@ -202,11 +205,15 @@ fn only_the_payer_is_asked_to_certify_and_only_once() {
             .all(|action| !action.is_task)
     );
 
-    let mut application = record("applications/E1/1", r#"{"payer":"mason","payee":"sparks"}"#);
+    let mut application = record(
+        "applications/E1/2",
+        r#"{"order":"E1","number":2,"payer":"mason","payee":"sparks"}"#,
+    );
     let total = certify.availability("mason", &application).unwrap_err();
     for (company, count, is_open) in [
-        ("mason", 0, true),
-        ("mason", 1, false),
+        ("mason", 1, true),
+        ("mason", 2, false),
+        ("mason", 3, false),
         ("sparks", 0, false),
     ] {
         let value = view(&format!(r#"{{"total":{count}}}"#));
