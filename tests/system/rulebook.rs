@@ -69,6 +69,29 @@ fn the_building_project_computes_its_certificates_and_keeps_within_its_order() {
     assert_contains(&run_example("construction"), &expected);
 }
 
+/// The figures are worked out in `examples/pallets/README.md`.
+#[test]
+#[ignore = "long: runs a year of four members and two partners"]
+fn the_pallet_pool_lives_through_a_year_and_proves_its_last_balance() {
+    let printed = run_example("pallets");
+    let expected = [
+        "rule \"the receiver answers, or five days pass\" is not met",
+        "rule \"the account stays within its overdraft\" is not met",
+        "rule \"both sides sign other quantities, or the end of a dispute\" is not met",
+        "rule \"neither account has a statement for this or a later month\" is not met",
+        "\"eur\":15,\"half\":2,\"crate\":30,\"cage\":1,\"piece_days\":2118,\"net\":42.36",
+    ];
+    assert_contains(&printed, &expected);
+
+    // January starts from the closed year, and has a handover that the proof must leave out.
+    let (_, january) = printed.split_once("== January").expect("a step");
+    let (january, audit) = january.split_once("== An auditor").expect("a step");
+    assert_contains(january, &["\"eur\":95,"]);
+    let balance = audit.lines().find(|line| line.contains("balance.eur"));
+    let mut words = balance.expect("a proved balance").split_whitespace();
+    assert!(words.any(|word| word == "115"), "{audit}");
+}
+
 #[test]
 #[ignore = "long: hands over 600 packs between four members"]
 fn the_recall_finds_every_pack_and_proves_who_had_it() {

@@ -38,7 +38,7 @@ fn assert_passes(text: &str) {
 fn the_building_project_passes_its_check_and_a_certificate_has_two_inputs() {
     let book = parse(CONSTRUCTION);
     let report = book.check();
-    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
+    assert!(report.is_ok() && report.passed == 2, "{report:#?}");
     assert_eq!(report.warnings, []);
 
     let certificates = book.space("certificates");
@@ -59,8 +59,15 @@ fn the_building_project_passes_its_check_and_a_certificate_has_two_inputs() {
 
     let totals = book.space("orders").totals.iter();
     let public = Vec::from_iter(totals.filter(|total| !total.is_private));
-    assert_eq!(public.len(), 1);
-    assert_eq!(public[0].name, "open_defects");
+    let names = Vec::from_iter(public.iter().map(|total| total.name.as_str()));
+    assert_eq!(names, ["answered", "open_defects"]);
+}
+
+#[test]
+fn the_pallet_pool_passes_its_check() {
+    let report = parse(include_str!("../../../../examples/pallets/rulebook.toml")).check();
+    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
+    assert_eq!(report.warnings, []);
 }
 
 #[test]
