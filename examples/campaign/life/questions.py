@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 #: The contents of an entry that has no value, as `ask.py` prints them.
-ABSENT, CLOSED, FORGOTTEN = "(absent)", "(closed)", "(forgotten)"
+ABSENT, FORGOTTEN = "(absent)", "(forgotten)"
 
 #: With about twenty topics, this lets one process ask all questions in a few seconds.
 QUESTIONS_PER_TOPIC_MAX = 4
@@ -32,8 +32,6 @@ class Question:
     space: str | None = None
     #: The day on which a retention period or a deadline may end the answer.
     expiry_day: int | None = None
-    #: Whether only the members that serve their books still give the answer.
-    is_closed: bool = False
     answer: Any = None
 
     def __str__(self) -> str:

@@ -235,9 +235,8 @@ fn print_next_steps(
     if restored.closings > 0 {
         say(
             "next: closed prefixes stay closed, and their books stay in the old archives. Each \
-             member's `archive` job looks after them if it is given the old archive, or if you \
-             name that once with `consortium space close PREFIX --archive URL`. A closing that was \
-             still copying needs every member's confirmation again",
+             member's `archive` job looks after them once it has run with the old archive. A \
+             closing that was still copying needs every member's confirmation again",
         );
     }
 

@@ -13,7 +13,7 @@ from typing import Any
 from ..companies import Company
 from ..expect import eventually, require
 from ..machines import Arguments
-from ..questions import ABSENT, CLOSED, Question
+from ..questions import ABSENT, Question
 from ..world import Feature, Life
 from .claims import Claims
 from .invoices import RETENTION_DAYS
@@ -119,20 +119,16 @@ class Answers(Feature):
         variables["PYTHONPYCACHEPREFIX"] = str(self._bytecode)
         answers = reader.run(command, variables, json.dumps(asked)).json()
 
-        serves_books = bool(member.settings().get("closed_books"))
         faults = [
             fault
             for question, answer in zip(questions, answers, strict=True)
-            if (fault := _fault(question, answer, serves_books))
+            if (fault := _fault(question, answer))
         ]
         require(not faults, f"as {reader.name} asks {member.name}: {'; '.join(faults[:5])}")
 
 
-def _fault(question: Question, answer: Any, serves_books: bool) -> str | None:
+def _fault(question: Question, answer: Any) -> str | None:
     """Returns what is wrong with `answer`. The first one that is right becomes the reference."""
-    if question.is_closed and not serves_books:
-        is_closed = answer[0]["content"] == CLOSED
-        return None if is_closed else f"{question} is {answer[0]} instead of {CLOSED}"
     if answer[0]["content"] != question.expected:
         return f"{question} is {answer[0]} instead of {question.expected}"
 

@@ -1,10 +1,9 @@
 """Every company keeps every book, and each copy answers as the members did before the closing.
 
-Nobody repeats `space close`, except to name an archive to a successor. The `archive` jobs alone
-must give a newcomer its copies, apply erasures, and keep secret books readable for their readers.
+Nobody repeats `space close`. The `archive` jobs alone must give a newcomer its copies, apply
+erasures, and keep secret books readable for their readers.
 """
 
-import shutil
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
@@ -13,9 +12,9 @@ from .. import manual
 from ..companies import Company, Key
 from ..expect import eventually, require, require_equal
 from ..machines import Machine, Outcome
-from ..model import SALES, Space
+from ..model import Space
 from ..world import Feature, Life
-from .archive import UNIT, Archive
+from .archive import Archive
 
 [CLOSE] = manual.blocks("Close the books")
 
@@ -41,21 +40,10 @@ class Books(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
         self.periods: list[Period] = []
-        #: The companies that keep their books apart from their blocks, and where they do.
-        self.apart: dict[Company, str] = {}
         self._auditor = Machine(life.site, "reader-of-books", life.options.program)
 
-    def archives_of(self, company: Company) -> list[str]:
-        """Returns the archive that the company gives to `space close`, and then any other."""
-        own = self.life.feature(Archive).urls[company]
-        return [self.apart[company], own] if company in self.apart else [own]
-
-    def _confirmed_archive(self, period: Period, keeper: Company) -> str:
-        """If the job makes the copy before the command can, it uses its own archive."""
-        named, *others = self.archives_of(keeper)
-        if others and Path(named).name not in self._locations(period).get(keeper.name, ""):
-            return others[0]
-        return named
+    def archive_of(self, company: Company) -> str:
+        return self.life.feature(Archive).urls[company]
 
     def _locations(self, period: Period) -> dict[str, str]:
         confirmations = self.closing(period.prefix)["confirmations"]
@@ -68,7 +56,7 @@ class Books(Feature):
 
     def close_at(self, company: Company, prefix: str) -> None:
         self.life.await_level()
-        self.life.follow(CLOSE, company, PREFIX=prefix, ARCHIVE=self.archives_of(company)[0])
+        self.life.follow(CLOSE, company, PREFIX=prefix)
 
     def closing(self, prefix: str) -> Any:
         """Returns the ledger's record of the closing, or `None` if the prefix is not frozen."""
@@ -80,11 +68,6 @@ class Books(Feature):
             self.life.feature(Archive).start_job(company)
         for period in self.periods:
             self.await_copy(period, company)
-
-    def work(self) -> None:
-        # A company takes its copies along, so the others must have their own.
-        for company in [it for it in self.apart if it not in self.life.companies]:
-            shutil.rmtree(self.apart.pop(company), ignore_errors=True)
 
     def check(self) -> None:
         life = self.life
@@ -111,22 +94,15 @@ class Books(Feature):
 
     def check_copy(self, period: Period, keeper: Company, reader: Key | None = None) -> None:
         subject = f"{keeper.name}'s copy of {period.prefix}"
-        archive = self._confirmed_archive(period, keeper)
+        archive = self.archive_of(keeper)
         listing = self._read(archive, reader, "list", period.prefix, "--reveal")
-        found = with_values(listing)
-
-        # Private fields need the rulebook and their parts, which lie outside the book.
-        if archive == self.apart.get(keeper) and period.prefix.startswith(SALES):
-            is_explained = "private fields are left out" in listing.messages
-            require(is_explained and set(found) == set(period.entries), f"in {subject}: {listing}")
-        else:
-            require_equal(f"in {subject}", found, period.entries)
+        require_equal(f"in {subject}", with_values(listing), period.entries)
 
     def _check_proof(self, period: Period, keeper: Company) -> None:
         if period.space:
             return
         key, proof = min(period.entries), self._auditor.dir / "closed.proof"
-        archive = self._confirmed_archive(period, keeper)
+        archive = self.archive_of(keeper)
         read = eventually(lambda: self._read(archive, None, "get", key, "--proof", proof).json())
         require(read["value"] == period.entries[key]["value"], f"{key} is {read} in a book")
         self._auditor.consortium("verify", "--genesis", self.life.genesis, "--proof", proof).json()
@@ -144,22 +120,12 @@ class Books(Feature):
             return reader.machine.consortium(*arguments, "--key", reader.client)
         return reader.company.operate(*arguments, "--as", reader.name)
 
-    def on_successor(self) -> None:
-        """Names the archives that are apart. The jobs must find all other books by themselves."""
-        for company, archive in self.apart.items():
-            # The job could otherwise confirm another copy at the same time. The step restarts it.
-            company.services[UNIT].stop()
-            for period in self.periods:
-                content = self.closing(period.prefix)["content"]
-                if Path(archive, "books", content, "index").exists():
-                    self.close_at(company, period.prefix)
-
     def await_anchors(self, company: Company, chain: str) -> None:
         """Waits until a successor's copies are complete, which their anchors show."""
 
         def check() -> None:
-            folders = [Path(it, "books/anchors", chain) for it in self.archives_of(company)]
-            found = {it.name for folder in folders for it in folder.glob("?" * 64)}
+            folder = Path(self.archive_of(company), "books/anchors", chain)
+            found = {it.name for it in folder.glob("?" * 64)}
             problem = f"{company.name} has the successor's anchors of only {len(found)} books"
             require(len(found) >= len(self.periods), problem)
 

@@ -84,11 +84,6 @@ def _close(life: Life, period: Period, writer: Key, partner: Key | None) -> None
         if period.kind == "plain":
             _require_asked(asked, prefix)
         books.close_at(asked, prefix)
-
-    # A company that keeps its books apart from its blocks must name that archive.
-    for company in life.partners(owner):
-        if company in books.apart and company is not asked:
-            books.close_at(company, prefix)
     _await_books(life, period)
 
 
@@ -96,8 +91,6 @@ def _await_books(life: Life, period: Period) -> None:
     books, prefix = life.feature(Books), period.prefix
     # Nobody writes or repeats a command here, so the closing has to finish by itself.
     eventually(_require_closed, books, prefix)
-    for question in life.questions.remembered:
-        question.is_closed |= question.key.startswith(prefix)
     books.periods.append(period)
     for company in life.companies:
         books.await_copy(period, company)
@@ -105,27 +98,8 @@ def _await_books(life: Life, period: Period) -> None:
 
 
 def _prepare_archives(life: Life) -> None:
-    """Before the first closing, one company sets its books apart, and another serves its own."""
-    books = life.feature(Books)
     for company in life.companies:
         life.feature(Archive).start_job(company)
-    if not books.periods:
-        _choose_archives(life)
-
-    # Otherwise its job would put the book beside the blocks.
-    for company in life.companies:
-        if company in books.apart:
-            company.configure(ask_before_closing=True)
-
-
-def _choose_archives(life: Life) -> None:
-    books = life.feature(Books)
-    separate, serving = life.random.sample(life.companies, 2)
-    books.apart[separate] = str(life.site.root / "archive" / f"books-of-{separate.name}")
-    serving.configure(closed_books=books.archives_of(serving)[0])
-    serving.member.stop()
-    serving.member.start()
-    serving.await_ready()
 
 
 def _fill(life: Life, period: Period, writers: list[Key]) -> None:
@@ -170,10 +144,10 @@ def _require_asked(company: Company, prefix: str) -> None:
 
 
 def mistype(life: Life) -> None:
-    """The owner types `202` for `2026/`, which also covers what a partner is writing in 2027."""
+    """The owner types `2027/` for `2026/`, although a partner is still writing there."""
     books, owner = life.feature(Books), life.pick()
     partner, space = life.pick(besides=owner), life.unique("packs/") + "/"
-    prefix, current = f"{space}202", f"{space}2027/1"
+    prefix, current = f"{space}2027/", f"{space}2027/1"
     owner.operate("space", "create", space, "--writers", "everybody").succeeded()
     life.await_level()
     life.put(partner.billing, {f"{space}2026/1": "dispensed", current: "active"})
@@ -185,6 +159,11 @@ def mistype(life: Life) -> None:
     life.await_level()
     _require_asked(partner, prefix)
     life.put(partner.billing, {current: "recalled"})
+    life.await_level()
+    require(not _is_pending(partner, prefix), f"a write has not ended the request for {prefix}")
+
+    books.close_at(owner, prefix)
+    life.await_level()
     _give_up(life, prefix, owner, partner)
 
     life.await_level()
@@ -195,12 +174,6 @@ def mistype(life: Life) -> None:
 
 
 def _give_up(life: Life, prefix: str, owner: Company, partner: Company) -> None:
-    """The partner declines, or the owner cancels, perhaps after the partner has agreed."""
-    ending = life.random.choice(["declined", "cancelled", "cancelled when frozen"])
-    if ending == "cancelled when frozen":
-        life.feature(Books).close_at(partner, prefix)
-        life.await_level()
-        require(life.feature(Books).closing(prefix), f"{prefix} is not frozen with all writers")
-
-    company = partner if ending == "declined" else owner
+    """The partner declines, or the owner cancels."""
+    company = life.random.choice([partner, owner])
     company.operate("space", "close", prefix, "--cancel").succeeded()

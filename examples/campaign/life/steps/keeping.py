@@ -18,12 +18,10 @@ def erase_closed(life: Life) -> None:
     period.owner.identity.run("forget", key).succeeded()
     value = period.entries.pop(key)["value"]
     life.model.secrets[value] = lambda _: False
-    life.questions.replace(Question("an erased closed key", key, FORGOTTEN, is_closed=True))
+    life.questions.replace(Question("an erased closed key", key, FORGOTTEN))
 
-    # A book that is apart from the blocks is the easiest to miss.
-    for keeper in sorted(life.companies, key=lambda it: it not in books.apart):
-        for archive in books.archives_of(keeper):
-            eventually(_require_erased, keeper, Path(archive), value)
+    for keeper in life.companies:
+        eventually(_require_erased, keeper, Path(books.archive_of(keeper)), value)
         books.await_copy(period, keeper)
 
 
@@ -45,9 +43,8 @@ def lose_bucket(life: Life) -> None:
 
     # A job that keeps running checks its copies only every five minutes, but each start does.
     with keeper.stopped(UNIT):
-        for url in books.archives_of(keeper):
-            shutil.rmtree(url, ignore_errors=True)
-            Path(url).mkdir()
+        shutil.rmtree(books.archive_of(keeper), ignore_errors=True)
+        Path(books.archive_of(keeper)).mkdir()
     archive.await_height(life.await_level(), keeper)
 
     for period in books.periods:

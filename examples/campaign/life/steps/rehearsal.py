@@ -24,15 +24,13 @@ def rehearse(life: Life) -> None:
     with owner.stopped(UNIT):
         forget = ["forget", min(period.entries), "--as", owner.name]
         eventually(lambda: rehearsal.operate(*forget).succeeded())
-        for url in books.archives_of(owner):
-            # The command fails if it cannot get every book, which is the rehearsal's own problem.
-            rehearsal.operate("archive", url)
+        # The command fails if it cannot get every book, which is the rehearsal's own problem.
+        rehearsal.operate("archive", books.archive_of(owner))
         books.check_copy(period, owner)
 
         rehearsal.member.stop()
         shutil.rmtree(rehearsal.dir)
-        for url in books.archives_of(owner):
-            _remove_chain(Path(url), chain)
+        _remove_chain(Path(books.archive_of(owner)), chain)
     life.is_thorough = True
 
 

@@ -73,9 +73,9 @@ def _erase_old_chain(life: Life, company: Company, old_chain: str) -> None:
     books = life.feature(Books)
     life.feature(Archive).await_height(life.await_level(), company)
     books.await_anchors(company, company.ask("/v1/status")["chain"])
-    for url in books.archives_of(company):
-        if any(Path(url).glob("*")):
-            life.follow(ERASE, company, ARCHIVE=url, OLD_CHAIN=old_chain)
+    url = books.archive_of(company)
+    if any(Path(url).glob("*")):
+        life.follow(ERASE, company, ARCHIVE=url, OLD_CHAIN=old_chain)
 
 
 def _correct_clocks(life: Life, error_days: int) -> None:
