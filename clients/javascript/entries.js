@@ -11,6 +11,16 @@ import { call, itemsOf, withPosition } from "./native.js";
 /** @import { Session } from "./session.js" */
 /** @typedef {{at?: object | null, withholding?: true, withNeighbours?: true}} Reading */
 
+/** @typedef {{exact?: boolean, month?: string}} TotalsOptions */
+
+/** @param {{name: string, value: string | null}[]} totals @param {TotalsOptions} [options] */
+function figures(totals, options) {
+  const pairs = totals.map(({ name, value }) => {
+    return [name, value === null ? null : parseJson(value, `the total ${name}`, options)];
+  });
+  return Object.fromEntries(pairs);
+}
+
 export class Entries {
   #session;
   #reading;
@@ -75,14 +85,28 @@ export class Entries {
     return new Entry(await this.#read("read", { key: data(key) }));
   }
 
-  /** @param {Data} key @param {{exact?: boolean}} [options] @param {unknown[]} surplus */
+  /** @param {Data} key @param {TotalsOptions} [options] @param {unknown[]} surplus */
   async totals(key, options, ...surplus) {
-    checkCall("totals(key", ["exact"], options, surplus);
-    const totals = [];
-    for (const { name, value } of await this.#read("totals", { key: data(key) })) {
-      totals.push([name, value === null ? null : parseJson(value, `the total ${name}`, options)]);
+    checkCall("totals(key", ["exact", "month"], options, surplus);
+    return figures(await this.#read("totals", { key: data(key), month: options?.month }), options);
+  }
+
+  /** @param {Data} prefix @param {TotalsOptions} [options] @param {unknown[]} surplus */
+  async listTotals(prefix, options, ...surplus) {
+    checkCall("listTotals(prefix", ["exact", "month"], options, surplus);
+    const records = [];
+    const given = { prefix: data(prefix), month: options?.month };
+    for (const { key, totals } of await this.#read("list_totals", given)) {
+      records.push({ key, totals: figures(totals, options) });
     }
-    return Object.fromEntries(totals);
+    return records;
+  }
+
+  /** @param {Data} key @param {{month?: string}} [options] @param {unknown[]} surplus */
+  async proveTotals(key, options, ...surplus) {
+    checkCall("proveTotals(key", ["month"], options, surplus);
+    const { file } = await this.#read("prove_totals", { key: data(key), month: options?.month });
+    return file;
   }
 
   /** @param {Data} key @param {unknown[]} surplus */

@@ -725,8 +725,20 @@ export interface Entries {
   /**
    * Returns a record's totals by name, with numbers as `json` returns them. A total is null if this
    * client cannot read all of its records, one is in breach, or members are still counting them.
+   * The totals include formulas, and cells such as `balance.eur`. With a `month` such as `2027-12`,
+   * they are those that are kept per month, at the end of that month.
    */
-  totals(key: Data, options?: { exact?: boolean }): Promise<Record<string, any>>;
+  totals(key: Data, options?: { exact?: boolean; month?: string }): Promise<Record<string, any>>;
+  /** Returns the `totals` of each record under `prefix`, which must lie within one space. */
+  listTotals(
+    prefix: Data,
+    options?: { exact?: boolean; month?: string },
+  ): Promise<{ key: Uint8Array; totals: Record<string, any> }[]>;
+  /**
+   * Returns the text of a file that proves a record's public `totals`. For a past time, the file
+   * contains all records of the spaces that the totals add up.
+   */
+  proveTotals(key: Data, options?: { month?: string }): Promise<string>;
   /** Yields the entries under `prefix` that are not absent. Only hidden names are not sorted. */
   list(prefix: Data): Listing;
   /** Yields the retained versions of `key`, newest first. A deletion is `absent`. */

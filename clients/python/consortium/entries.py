@@ -10,7 +10,7 @@ and does whatever each space requires. See docs/use/entries.md.
 {'name': 'Ada'}
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
@@ -27,6 +27,10 @@ from .native import Blocking, Fields, blocking
 from .records import Moment
 from .streams import AsyncStream, Stream
 from .written import Written
+
+
+def _figures(totals: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
+    return {total["name"]: parse_json(total["value"] or "null") for total in totals}
 
 
 @dataclass(frozen=True)
@@ -106,12 +110,30 @@ class AsyncEntries:
 
     async def read(self, key: Text) -> Entry:
         """Returns the entry of `key`, also if it is absent, forgotten, unreadable or closed."""
-        return Entry._of(await self._read("read", key))
+        return Entry._of(await self._read("read", key=key))
 
-    async def totals(self, key: Text) -> dict[str, Any]:
-        """Returns the totals of the record at `key`, with None for one that it cannot read."""
-        totals = await self._read("totals", key)
-        return {total["name"]: parse_json(total["value"] or "null") for total in totals}
+    async def totals(self, key: Text, *, month: str | None = None) -> dict[str, Any]:
+        """Returns the totals of the record at `key`, with None for one that it cannot read.
+
+        They include formulas, and cells such as `balance.eur`. With a `month` such as `2027-12`,
+        they are those that are kept per month, at the end of that month.
+        """
+        return _figures(await self._read("totals", key=key, month=month))
+
+    async def list_totals(
+        self, prefix: Text, *, month: str | None = None
+    ) -> dict[bytes, dict[str, Any]]:
+        """Returns the `totals` of each record under `prefix`, which must lie within one space."""
+        records = await self._read("list_totals", prefix=prefix, month=month)
+        return {record["key"]: _figures(record["totals"]) for record in records}
+
+    async def prove_totals(self, key: Text, *, month: str | None = None) -> str:
+        """Returns the text of a file that proves the public `totals` of the record at `key`.
+
+        For a past time, **the file contains all records of the spaces that the totals add up**.
+        """
+        proved = await self._read("prove_totals", key=key, month=month)
+        return str(proved["file"])
 
     async def prove(self, key: Text) -> EntryProof:
         """Returns the entry with a file that proves its value, or that it is absent or forgotten.
@@ -119,7 +141,7 @@ class AsyncEntries:
         **The file contains the plain value**, and `forget` cannot erase it there. Raises `NoValue`
         for other content, and `ProofHasNeighbours` if the file would show other records.
         """
-        proved = await self._read("prove", key)
+        proved = await self._read("prove", key=key)
         return EntryProof(Entry._of(proved["entry"]), proved["file"], proved["reveals_secret"])
 
     def list(self, prefix: Text = "") -> PendingListing[Entry]:
@@ -142,8 +164,8 @@ class AsyncEntries:
     def _reading(self, **options: object) -> Self:
         return replace(self, _read_options=self._read_options | options)
 
-    async def _read(self, method: str, key: Text) -> Any:
-        return await self._connection.call(method, key=key, **self._read_options)
+    async def _read(self, method: str, **request: object) -> Any:
+        return await self._connection.call(method, **request, **self._read_options)
 
     async def _write(self, method: str, **request: object) -> Written:
         written = await self._connection.call(
@@ -193,6 +215,8 @@ class Entries(Blocking[AsyncEntries]):
     transact = blocking(AsyncEntries.transact)
     read = blocking(AsyncEntries.read)
     totals = blocking(AsyncEntries.totals)
+    list_totals = blocking(AsyncEntries.list_totals)
+    prove_totals = blocking(AsyncEntries.prove_totals)
     prove = blocking(AsyncEntries.prove)
 
     def list(self, prefix: Text = "") -> Listing[Entry]:

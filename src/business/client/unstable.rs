@@ -6,6 +6,8 @@ pub use consortium_engine_client::unstable::{IdStore, name_in_store, with_id_sto
 pub use crate::entries::acceptance::Acceptance;
 pub use crate::entries::entry::has_erasable_value;
 pub use crate::entries::erasure_counts::erasure_condition;
+#[cfg(feature = "confidential")]
+pub use crate::entries::figures::view_of;
 pub use crate::entries::follow::follower_of;
 #[cfg(feature = "confidential")]
 pub use crate::entries::followed::open_changed_record;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use consortium_records::{Mode, Who};
 use consortium_rulebook::{
-    Action, Companies, Derivation, Field, Form, Kind, Rulebook, Space, SpaceTotal,
+    Action, Companies, Derivation, Field, Figure, Form, Kind, Rulebook, Space,
 };
 
 use crate::access::caller::Caller;
@@ -44,7 +44,13 @@ impl Desk {
                 Err(denial) => Some(denial.of_write()),
             };
 
-            let is_shown = |name: &&String| view.shows(name);
+            let figures = space.figures.iter();
+            let figures = figures.filter(|figure| caller.sees_figure(&book, space, figure));
+            let totals = Vec::from_iter(figures.flat_map(|figure| show_columns(figure, space)));
+            let is_shown = |name: &&String| match space.figure(name) {
+                Some(figure) => caller.sees_figure(&book, space, figure),
+                None => view.shows(name),
+            };
             let actions = space.actions.iter();
             let rules = space.written_rules.iter().cloned();
             let key_fields = space.key.iter().flat_map(|key| key.fields());
@@ -55,7 +61,7 @@ impl Desk {
                 columns: space.columns.iter().filter(is_shown).cloned().collect(),
                 sums: space.sums.iter().filter(is_shown).cloned().collect(),
                 amount: space.amount.as_ref().filter(is_shown).cloned(),
-                totals: caller.totals(&book, space).map(show_total).collect(),
+                totals,
                 related: relations(space, caller, &book),
                 actions: actions
                     .filter_map(|action| show_action(action, caller, &book))
@@ -93,14 +99,18 @@ impl Desk {
     }
 }
 
-fn show_total(total: &SpaceTotal) -> api::SpaceTotal {
-    api::SpaceTotal {
-        name: total.name.clone(),
-        label: total.label.clone(),
-        unit: total.unit.clone(),
-        places: total.places,
-        source: total.source.clone(),
-    }
+fn show_columns(figure: &Figure, space: &Space) -> Vec<api::SpaceTotal> {
+    let source = space.total(&figure.name).map(|total| &total.source);
+    let show = |column: Field| api::SpaceTotal {
+        name: column.name,
+        label: column.label,
+        unit: column.unit,
+        places: figure.places,
+        source: source.cloned(),
+        formula: figure.source().map(str::to_owned),
+        has_months: figure.has_months,
+    };
+    figure.columns().into_iter().map(show).collect()
 }
 
 fn relations(target: &Space, caller: &Caller, book: &Book) -> Vec<api::Relation> {

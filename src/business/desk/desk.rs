@@ -26,6 +26,7 @@ use crate::agreements::obstacles::Obstacles;
 use crate::agreements::{closings, two_people};
 use crate::config::Config;
 use crate::erasure;
+use crate::figures::KeptTallies;
 use crate::migrate::create_memberships;
 use crate::mirror::Mirror;
 use crate::problem::Problem;
@@ -133,6 +134,7 @@ pub(crate) struct Desk {
     pub(crate) gists: Gists,
     pub(crate) obstacles: Obstacles,
     pub(crate) scans: Scans,
+    pub(crate) tallies: KeptTallies,
     pub(crate) waiting_closings: closings::Cache,
     pub(crate) two_people_prefixes: Mutex<two_people::Prefixes>,
     pub(crate) unconfirmed: Unconfirmed,
@@ -216,6 +218,7 @@ impl Desk {
             gists: Gists::default(),
             obstacles: Obstacles::default(),
             scans: Scans::default(),
+            tallies: KeptTallies::default(),
             waiting_closings: closings::Cache::default(),
             two_people_prefixes: Mutex::new(prefixes),
             unconfirmed: Unconfirmed::default(),

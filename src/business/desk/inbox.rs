@@ -10,7 +10,7 @@ use consortium_rulebook::{Action, Field, Kind, Space};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::access::view::View;
-use crate::actions::scan::Task;
+use crate::actions::open::Task;
 use crate::actions::{constants, show_deadline, task_id};
 use crate::api::{Amount, Inbox, InboxItem, ItemKind};
 use crate::desk::Desk;
@@ -68,10 +68,6 @@ impl Desk {
         let mut found = Box::pin(self.find_tasks(current, space, action, book)).await?;
         inbox.problems.append(&mut found.problems);
 
-        let due_s = |task: &Task| task.deadline.as_ref().map_or(i64::MAX, |due| due.time_s);
-        found
-            .tasks
-            .sort_by_key(|task| (due_s(task), task.written_us));
         let mut counts = BTreeMap::new();
         for task in &found.tasks {
             let count = counts.entry(&task.writer).or_insert(0);

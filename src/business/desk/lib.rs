@@ -30,6 +30,7 @@ mod documents;
 mod erasure;
 pub mod example;
 mod feed;
+mod figures;
 mod health;
 mod http;
 mod import;

@@ -75,13 +75,14 @@ impl Desk {
         caller: &Caller,
         book: &Book,
     ) -> Result<Vec<api::Total>, Problem> {
-        let mut values = BTreeMap::from_iter(self.entries.totals(key).await?);
-
-        let shown = caller.totals(book, space).map(|total| api::Total {
-            name: total.name.clone(),
-            value: values.remove(&total.name).flatten(),
-        });
-        Ok(shown.collect())
+        let mut shown = Vec::new();
+        for (name, value) in self.entries.totals(key).await? {
+            let figure = space.figure(&name);
+            if figure.is_some_and(|figure| caller.sees_figure(book, space, figure)) {
+                shown.push(api::Total { name, value });
+            }
+        }
+        Ok(shown)
     }
 
     pub(crate) async fn read_current(&self, key: &[u8]) -> Result<Entry, Problem> {

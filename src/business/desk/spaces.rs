@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Field, Rulebook, Space};
+use consortium_rulebook::{Field, Figure, Rulebook, Space};
 
 use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
@@ -19,6 +19,8 @@ pub(crate) struct Book {
     inputs: BTreeMap<String, BTreeSet<Input>>,
     /// For each `SPACE.FIELD`, the fields that are derived from it, in the same form.
     derived: BTreeMap<String, Vec<String>>,
+    /// The spaces that have figures, each with a further field for every column of those.
+    with_figures: BTreeMap<String, Space>,
 }
 
 impl Book {
@@ -36,8 +38,22 @@ impl Book {
             }
         }
 
+        let mut with_figures = BTreeMap::new();
+        for space in rulebook
+            .spaces()
+            .iter()
+            .filter(|space| !space.figures.is_empty())
+        {
+            let mut wider = space.clone();
+            wider
+                .fields
+                .extend(space.figures.iter().flat_map(Figure::columns));
+            with_figures.insert(space.name.clone(), wider);
+        }
+
         Self {
             derived,
+            with_figures,
             inputs: inputs.collect(),
             rulebook: Some(rulebook),
             text,
@@ -63,6 +79,11 @@ impl Book {
 
     pub(crate) fn named(&self, name: &str) -> Option<&Space> {
         self.spaces().iter().find(|space| space.name == name)
+    }
+
+    /// Returns the space `name` as a list with figures shows it, if it has any.
+    pub(crate) fn with_figures(&self, name: &str) -> Option<&Space> {
+        self.with_figures.get(name)
     }
 
     pub(crate) fn space_of(&self, key: &[u8]) -> Option<&Space> {

@@ -15,6 +15,7 @@ use crate::compile::{Generated, RuleKind, others_message};
 use crate::derive::{Formula, SpaceTotal};
 use crate::error::suggestion;
 use crate::field::{Field, title_of};
+use crate::figures::Figure;
 use crate::finished::Finished;
 use crate::key::KeyTemplate;
 use crate::private::{Group, PrivateRule};
@@ -32,9 +33,9 @@ pub struct Space {
     pub description: Option<String>,
     /// The name for people, if the rulebook states one.
     pub label: Option<String>,
-    /// The fields that a list shows. It is empty if the rulebook leaves that to the desk.
+    /// The fields and figures that a list shows. It is empty if the rulebook leaves that to the desk.
     pub columns: Vec<String>,
-    /// The fields that a list adds up.
+    /// The fields and figures that a list adds up.
     pub sums: Vec<String>,
     /// The field whose figure stands for a record, for example in an inbox.
     pub amount: Option<String>,
@@ -59,6 +60,8 @@ pub struct Space {
     pub fields: Vec<Field>,
     /// The sums and counts of the records that refer to one of this space.
     pub totals: Vec<SpaceTotal>,
+    /// Those totals and the formulas over them, in the order of the file.
+    pub figures: Vec<Figure>,
     /// The message and the expression of each rule that the author wrote, without short names.
     pub written_rules: Vec<(String, String)>,
     /// The rules on the ledger: the generated ones, followed by the written ones. It has none that
@@ -199,7 +202,7 @@ impl Space {
         let fields = self.fields.iter().map(|field| &*field.name);
         let advice = suggestion(
             name,
-            fields.chain(self.totals.iter().map(|total| &*total.name)),
+            fields.chain(self.figures.iter().map(|figure| &*figure.name)),
         );
         format!("unknown name '{name}' in {}: {advice}", self.name)
     }

@@ -100,6 +100,13 @@ fn object_in(value: &[u8]) -> Option<Object<'_>> {
     Some(object)
 }
 
+impl Writer {
+    /// Adds the JSON number `digits` with the locale's decimal sign.
+    pub fn number(&mut self, digits: &str) {
+        write_field(digits, self);
+    }
+}
+
 fn write_field(field: &str, writer: &mut Writer) {
     let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
     let digits = || field.bytes().filter(u8::is_ascii_digit).count();

@@ -132,7 +132,7 @@ async fn a_total_is_checked_from_closed_books() {
     assert!(text(&inbox["problems"][0]).contains("bills cannot be checked"));
     until_books_fail(&erp, true).await;
     let sorted = erp.get("/v1/spaces/orders/records?sort=billed").await;
-    assert!(text(&sorted.unwrap_err()["message"]).contains("is a total"));
+    assert_eq!(sorted.unwrap()["totals_left_out"], json!(["billed"]));
 
     let member = world.place.api_address("ledger/alice");
     let part = "_private/alice/_fields/lasting/alice/bills/B/1";

@@ -7,7 +7,7 @@ use consortium_client::application::records::{Agreement, LIMIT, LIMIT_MAX, Momen
 use consortium_client::confidential::is_private;
 use consortium_client::crypto::Digest;
 use consortium_client::entries::{
-    self, Content, Entries, Entry, Listing, QueryOptions, Unreadable,
+    self, Content, Entries, Entry, Figures, Listing, Month, QueryOptions, Unreadable,
 };
 use consortium_client::{Bytes, Neighbours, Page};
 use consortium_engine_client::unstable::may_have_confidential_spaces;
@@ -33,7 +33,9 @@ pub(crate) enum Read {
 /// The options of a read of one key or prefix.
 pub(crate) enum EntryRead {
     Entry,
-    Totals,
+    Totals { month: Option<Month> },
+    ListTotals { month: Option<Month> },
+    TotalsProof { month: Option<Month> },
     Proof,
     Disclosure { version: Option<u64> },
     List { with_proofs: bool },
@@ -64,7 +66,15 @@ impl Read {
     fn parse_entry_read(method: &str, given: &mut Arguments) -> Result<Option<Self>, Error> {
         let read = match method {
             "read" => EntryRead::Entry,
-            "totals" => EntryRead::Totals,
+            "totals" => EntryRead::Totals {
+                month: month_in(given)?,
+            },
+            "list_totals" => EntryRead::ListTotals {
+                month: month_in(given)?,
+            },
+            "prove_totals" => EntryRead::TotalsProof {
+                month: month_in(given)?,
+            },
             "prove" => EntryRead::Proof,
             "disclose" => EntryRead::Disclosure {
                 version: given.optional("version")?,
@@ -78,7 +88,8 @@ impl Read {
             _ => return Ok(None),
         };
 
-        let key = given.required(if method == "list" { "prefix" } else { "key" })?;
+        let is_list = matches!(method, "list" | "list_totals");
+        let key = given.required(if is_list { "prefix" } else { "key" })?;
         let view = View {
             at: given.optional("at")?,
             is_withholding: given.or_default("withholding")?,
@@ -109,6 +120,23 @@ impl Read {
             Self::Agreements(member) => agreements(connection, member).await,
         }
     }
+}
+
+fn month_in(given: &mut Arguments) -> Result<Option<Month>, Error> {
+    let Some(text) = given.optional::<String>("month")? else {
+        return Ok(None);
+    };
+    match text.parse::<Month>() {
+        Ok(month) => Ok(Some(month)),
+        Err(error) => Err(Error::invalid(format!("month: {error}"))),
+    }
+}
+
+fn figures(figures: Figures) -> Value {
+    let named = figures.into_iter();
+    named
+        .map(|(name, value)| map! { "name": name, "value": value })
+        .collect()
 }
 
 fn parse_query(given: &mut Arguments) -> Result<Read, Error> {
@@ -157,10 +185,18 @@ impl EntryRead {
     async fn run(self, entries: &Entries, key: &Bytes, at: Option<Moment>) -> Result<Value, Error> {
         match self {
             Self::Entry => Ok(results::entry(&entries.read(key).await?)),
-            Self::Totals => {
-                let totals = entries.totals(key).await?.into_iter();
-                let totals = totals.map(|(name, value)| map! { "name": name, "value": value });
-                Ok(totals.collect())
+            Self::Totals { month: None } => Ok(figures(entries.totals(key).await?)),
+            Self::Totals { month: Some(month) } => {
+                Ok(figures(entries.totals_up_to(key, month).await?))
+            }
+            Self::ListTotals { month } => {
+                let listed = entries.list_totals(key, month).await?.into_iter();
+                let records = listed.map(|(key, own)| map! { "key": key, "totals": figures(own) });
+                Ok(records.collect())
+            }
+            Self::TotalsProof { month } => {
+                let (proved, file) = entries.prove_totals(key, month).await?;
+                Ok(map! { "totals": figures(proved.figures), "file": file.to_json() })
             }
             Self::Proof => {
                 let proof = entries.prove(key).await?;

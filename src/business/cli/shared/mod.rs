@@ -12,6 +12,7 @@ pub(crate) mod entry_advice;
 pub(crate) mod entry_reader;
 pub(crate) mod explain;
 pub(crate) mod field_sets;
+pub(crate) mod figures;
 pub(crate) mod governing;
 pub(crate) mod listing;
 pub(crate) mod page_tables;

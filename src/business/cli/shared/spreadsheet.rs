@@ -32,6 +32,34 @@ impl From<Separator> for Locale {
     }
 }
 
+/// Prints a file with a column for the key and for each of `names`, and these `rows` of numbers.
+pub(crate) fn print_figures(
+    output: Output,
+    locale: Locale,
+    names: &[&str],
+    rows: &[(&[u8], Vec<Option<&str>>)],
+) -> Result<(), Failure> {
+    let mut sheet = Sheet::new(output, locale, &[]);
+    sheet.writer.cell(b"key");
+    for name in names {
+        sheet.writer.cell(name.as_bytes());
+    }
+    sheet.write([])?;
+
+    for (key, values) in rows {
+        sheet.writer.cell(key);
+        for value in values {
+            match value {
+                Some("") => sheet.writer.cell(b""),
+                Some(digits) => sheet.writer.number(digits),
+                None => sheet.writer.cell(b"(not known)"),
+            }
+        }
+        sheet.end_row();
+    }
+    sheet.write([])
+}
+
 /// A CSV file on standard output.
 pub(crate) struct Sheet {
     output: Output,

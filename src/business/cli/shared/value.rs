@@ -31,6 +31,7 @@ use tokio::task::block_in_place;
 
 use crate::shared::entry_reader::{EntryReader, ReadAs};
 use crate::shared::explain::Explained;
+use crate::shared::figures::TotalsOptions;
 use crate::shared::listing::Listing;
 use crate::shared::private_fields::{NOT_OPENED, Remarks};
 use crate::shared::reads::gaps::Gap;
@@ -72,9 +73,8 @@ pub(crate) struct GetArgs {
     pub(crate) proof: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) neighbours: NeighboursOption,
-    /// Print the totals that the rulebook declares for the record, instead of its value.
-    #[arg(long, conflicts_with_all = ["at", "proof"])]
-    pub(crate) totals: bool,
+    #[command(flatten)]
+    pub(crate) figures: TotalsOptions,
     #[command(flatten)]
     pub(crate) partial: Partial,
     #[command(flatten)]

@@ -37,6 +37,8 @@ pub(crate) mod entry;
 pub(crate) mod erasure_counts;
 mod error;
 mod fields;
+#[cfg(feature = "confidential")]
+pub(crate) mod figures;
 pub(crate) mod follow;
 mod listing;
 #[cfg(feature = "confidential")]
@@ -69,8 +71,14 @@ use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 use consortium_records::Moment;
 
+#[cfg(feature = "confidential")]
+#[doc(no_inline)]
+pub use consortium_rulebook::{Figures, Month};
+
 pub use self::entry::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 pub use self::error::{ComputedValue, Error};
+#[cfg(feature = "confidential")]
+pub use self::figures::{Periods, ProvedTotals, ReadTallies};
 pub use self::follow::{Change, Follower};
 pub use self::listing::Listing;
 pub use self::listing::QueryOptions;
@@ -208,8 +216,8 @@ impl Entries {
     }
 
     /// Returns a clone whose [`read`](Self::read), [`list`](Self::list),
-    /// [`history`](Self::history), [`histories`](Self::histories) and their proofs show a past
-    /// height or time. It writes and follows like the original.
+    /// [`history`](Self::history), [`histories`](Self::histories), totals and their proofs show a
+    /// past height or time. It writes and follows like the original.
     #[must_use]
     pub fn at(&self, moment: Moment) -> Self {
         Self {

@@ -40,15 +40,21 @@ impl Entries {
             return Err(Error::NeedsGenesis);
         }
 
-        let origin = self.reader.origin();
+        let mut file = self.pages_of(queries, self.neighbours).await?;
+        self.reader.origin().complete(file.proof_mut()).await?;
+        Ok(file)
+    }
+
+    /// Like [`Entries::prove_queries`], for a caller that reads the answers and saves no file.
+    pub(super) async fn pages_of(
+        &self,
+        queries: &[Query],
+        neighbours: Neighbours,
+    ) -> Result<PagesFile, Error> {
         for _ in 0..ATTEMPTS_MAX {
-            match collect(origin, queries, self.neighbours).await {
-                Ok(mut file) => {
-                    origin.complete(file.proof_mut()).await?;
-                    return Ok(file);
-                }
+            match collect(self.reader.origin(), queries, neighbours).await {
                 Err(Error::Read(error)) if error.has_code(ProblemCode::Pruned) => {}
-                Err(error) => return Err(error),
+                collected => return collected,
             }
         }
         Err(Error::unsupported(NOT_HELD))

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use consortium_client::entries::HiddenField;
-use consortium_rulebook::{Field, Space, SpaceTotal};
+use consortium_rulebook::{Field, Figure, Month, Space, SpaceTotal};
 
 use super::caller::Caller;
 use super::rights::{Denial, Right, split};
@@ -54,18 +54,41 @@ impl Caller {
             .is_ok_and(|view| view.shows(field))
     }
 
-    /// Returns the totals of `space` whose inputs are all visible.
-    pub(crate) fn totals<'b>(
+    /// Returns whether all inputs of `figure`, which belongs to `space`, are visible.
+    pub(crate) fn sees_figure(&self, book: &Book, space: &Space, figure: &Figure) -> bool {
+        let sees_total = |total: &SpaceTotal| {
+            let mut inputs = total.inputs.iter();
+            inputs.all(|name| self.sees(book, &total.source, name))
+        };
+        let mut fields = figure.fields.iter();
+        space.totals_in(figure).all(sees_total)
+            && fields.all(|name| self.sees(book, &space.name, name))
+    }
+
+    /// Returns the space `name` for reading, with the visible figures as further fields. For a list
+    /// of one `month`, these are only the figures that have months.
+    pub(crate) fn view_with_figures<'b>(
         &self,
-        book: &Book,
-        space: &'b Space,
-    ) -> impl Iterator<Item = &'b SpaceTotal> {
-        space.totals.iter().filter(move |total| {
-            total
-                .inputs
-                .iter()
-                .all(|name| self.sees(book, &total.source, name))
-        })
+        book: &'b Book,
+        name: &str,
+        month: Option<Month>,
+    ) -> Result<View<'b>, Denial> {
+        let mut view = self.view(Right::Read, book, name)?;
+        let Some(wider) = book.with_figures(name) else {
+            return Ok(view);
+        };
+
+        let own = view.space;
+        for column in &wider.fields {
+            if let Some(figure) = own.figure(&column.name)
+                && (figure.has_months || month.is_none())
+                && self.sees_figure(book, own, figure)
+            {
+                view.fields.push(column);
+            }
+        }
+        view.space = wider;
+        Ok(view)
     }
 }
 

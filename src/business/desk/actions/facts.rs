@@ -69,7 +69,7 @@ impl<'a> Facts<'a> {
 }
 
 /// Returns the JSON of some fields, because a whole record can have hundreds of lines.
-pub(super) fn only_fields<'n>(row: &Row, names: impl IntoIterator<Item = &'n String>) -> String {
+pub(crate) fn only_fields<'n>(row: &Row, names: impl IntoIterator<Item = &'n String>) -> String {
     let field = |name: &String| Some((name.as_str().into(), row.fields()?.get(name)?.clone()));
     Json::Object(names.into_iter().filter_map(field).collect()).to_string()
 }

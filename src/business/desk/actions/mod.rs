@@ -10,7 +10,8 @@
 //! - Only a caller who sees all that decides whether an action is open learns whether it is.
 //!   Enforced by `see_action`.
 
-mod facts;
+pub(crate) mod facts;
+pub(crate) mod open;
 pub(crate) mod premises;
 pub(crate) mod scan;
 

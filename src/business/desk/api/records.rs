@@ -58,7 +58,7 @@ pub(crate) struct Dispute {
     pub(crate) fields: Option<Fields>,
 }
 
-/// A sum or a count of the records that refer to a record.
+/// A sum or a count of the records that refer to a record, or a formula over those.
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Total {

@@ -127,16 +127,21 @@ pub(crate) enum FieldType {
     Lines,
 }
 
-/// A total that each record of a space has.
+/// A total or a formula over totals, or one of its cells, such as `balance.eur`. Each record of the
+/// space has it, and a list can show it as a column.
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct SpaceTotal {
     pub(crate) name: String,
     pub(crate) label: Option<String>,
     pub(crate) unit: Option<String>,
-    pub(crate) places: u8,
-    /// The space whose records it adds up.
-    pub(crate) source: String,
+    /// It is missing if a formula can give any number of decimal places.
+    pub(crate) places: Option<u8>,
+    /// The space whose records it adds up, unless it is a formula.
+    pub(crate) source: Option<String>,
+    pub(crate) formula: Option<String>,
+    /// Whether a list can show it as it is at the end of a `month`.
+    pub(crate) has_months: bool,
 }
 
 /// A field that refers to the records of a space. List its own with `filter=FIELD:eq:KEY`.

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{Method, Uri};
 use axum::response::NoContent;
+use consortium_rulebook::Month;
 
 use super::app::{App, JSON_BYTES_MAX, Parameters, parse, read_body};
 use super::guard::Known;
@@ -14,6 +15,8 @@ use super::handlers::send_file;
 use super::openapi::Route;
 use super::parameters::{Parameter, SPACE, in_path, optional, required};
 use super::replies::{Answer, Attachment};
+use crate::access::caller::Caller;
+use crate::access::rights::Right;
 use crate::api;
 use crate::listing::{ROWS_DEFAULT, Selection};
 use crate::mirror::current::Current;
@@ -52,6 +55,16 @@ const LOCALE: Parameter = optional(
     "The reader's language, such as `en-GB`. The order, the search, `contains` and `starts` then \
      use what a person sees: labels, local numbers and dates, and key 2 before key 10.",
 );
+const TOTALS: Parameter = optional(
+    "totals",
+    "`true` adds the rulebook's totals and formulas to the `fields` of each record. That is implied \
+     if another parameter names one, which it can do as with a field.",
+)
+.of::<bool>();
+const MONTH: Parameter = optional(
+    "month",
+    "A month such as `2027-12`. It adds the totals that are kept per month, as they are at its end.",
+);
 const COLUMN: Parameter = optional(
     "column",
     "A field to export after the key. The default is all of them.",
@@ -64,9 +77,11 @@ const KIND: Parameter = in_path(
 );
 const NAME: Parameter = required("name", "At most 80 characters.");
 const OF_LIST: &[Parameter] = &[
-    SPACE, FILTER, SEARCH, ONLY, SORT, GROUP_BY, OFFSET, LIMIT, LOCALE,
+    SPACE, FILTER, SEARCH, ONLY, SORT, GROUP_BY, OFFSET, LIMIT, LOCALE, TOTALS, MONTH,
 ];
-const OF_WORKBOOK: &[Parameter] = &[SPACE, FILTER, SEARCH, ONLY, SORT, LOCALE, COLUMN];
+const OF_WORKBOOK: &[Parameter] = &[
+    SPACE, FILTER, SEARCH, ONLY, SORT, LOCALE, TOTALS, MONTH, COLUMN,
+];
 const SAVED: &str = "/v1/spaces/{space}/saved/{kind}";
 
 pub(super) fn routes() -> Vec<Route> {
@@ -135,6 +150,7 @@ fn selection(uri: &Uri, described: &[Parameter]) -> Result<Selection, Problem> {
         locale: parameters.optional("locale")?,
         offset: parameters.optional("offset")?.unwrap_or(0),
         limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
+        figures: None,
     })
 }
 
@@ -149,14 +165,54 @@ async fn loaded(
     Ok(current)
 }
 
+/// Reads the figures of `space` into `selection`, if the request asks for any. If the desk cannot
+/// get them, they have no values, and `current` gets the reason.
+async fn add_figures(
+    app: &App,
+    caller: &Caller,
+    space: &str,
+    uri: &Uri,
+    selection: &mut Selection,
+    current: &mut Result<Current, Problem>,
+) -> Result<(), Problem> {
+    let parameters = Parameters::of(uri);
+    let month: Option<Month> = parameters.optional("month")?;
+    let book = app.desk.mirror.book();
+    let Some(declared) = book.with_figures(space) else {
+        if month.is_some() {
+            return Err(Code::Invalid.because("only a list of records with totals takes a month"));
+        }
+        return Ok(());
+    };
+
+    let columns = parameters.all("column");
+    let is_figure = |name: &str| declared.figure(name).is_some();
+    let is_named = selection.names().any(is_figure) || columns.iter().any(|name| is_figure(name));
+    if !is_named && month.is_none() && parameters.optional("totals")? != Some(true) {
+        return Ok(());
+    }
+
+    caller.view(Right::Read, &book, space)?;
+    selection.figures = Some(app.desk.unknown_figures(month));
+    if let Ok(now) = *current {
+        match Box::pin(app.desk.list_figures(now, space, month)).await {
+            Ok(figures) => selection.figures = Some(figures),
+            Err(problem) => *current = Err(problem),
+        }
+    }
+    Ok(())
+}
+
 async fn records(
     State(app): State<Arc<App>>,
     Known(caller): Known,
     Path(space): Path<String>,
     uri: Uri,
 ) -> Answer<api::Records> {
-    let selection = selection(&uri, OF_LIST)?;
-    let current = loaded(&app, app.desk.current().await, &space).await?;
+    let mut selection = selection(&uri, OF_LIST)?;
+    let mut current = Ok(loaded(&app, app.desk.current().await, &space).await?);
+    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
+    let current = current?;
     let list = app
         .desk
         .search(move |desk| desk.list(&caller, current, &space, &selection));
@@ -169,8 +225,9 @@ async fn partial_records(
     Path(space): Path<String>,
     uri: Uri,
 ) -> Answer<api::PartialRecords> {
-    let selection = selection(&uri, OF_LIST)?;
-    let current = loaded(&app, app.desk.current_soon().await, &space).await;
+    let mut selection = selection(&uri, OF_LIST)?;
+    let mut current = loaded(&app, app.desk.current_soon().await, &space).await;
+    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
     let list = app
         .desk
         .search(move |desk| desk.partial_list(&caller, current, &space, &selection));
@@ -183,9 +240,11 @@ async fn workbook(
     Path(space): Path<String>,
     uri: Uri,
 ) -> Result<Attachment, Problem> {
-    let selection = selection(&uri, OF_WORKBOOK)?;
+    let mut selection = selection(&uri, OF_WORKBOOK)?;
     let columns = Parameters::of(&uri).all("column");
-    let current = loaded(&app, app.desk.current().await, &space).await?;
+    let mut current = Ok(loaded(&app, app.desk.current().await, &space).await?);
+    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
+    let current = current?;
 
     let name = format!("{space}.xlsx");
     let reader = caller.clone();
@@ -201,9 +260,10 @@ async fn partial_workbook(
     Path(space): Path<String>,
     uri: Uri,
 ) -> Result<Attachment, Problem> {
-    let selection = selection(&uri, OF_WORKBOOK)?;
+    let mut selection = selection(&uri, OF_WORKBOOK)?;
     let columns = Parameters::of(&uri).all("column");
-    let current = loaded(&app, app.desk.current_soon().await, &space).await;
+    let mut current = loaded(&app, app.desk.current_soon().await, &space).await;
+    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
 
     let name = format!("{space}-partial.xlsx");
     let reader = caller.clone();

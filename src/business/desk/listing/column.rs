@@ -42,12 +42,10 @@ impl<'a> Column<'a> {
             Some(field) => Ok(Self::Field(field)),
             None if name == "_key" => Ok(Self::Key),
             None if name == "_time" => Ok(Self::Time),
-            None if view.space().totals.iter().any(|total| total.name == name) => {
-                Err(Code::Invalid.because(format!(
-                    "'{name}' is a total, which a list cannot show, sort or filter. Read a single \
-                     record, or list the records that it adds up with group_by"
-                )))
-            }
+            None if view.space().figure(name).is_some() => Err(Code::Invalid.because(format!(
+                "'{name}' is not a column of this list. GET /v1/rulebook names the totals that you \
+                 may read, and those that have months"
+            ))),
             None => Err(Code::Invalid.because(format!(
                 "'{}' has no field '{name}' that you may read",
                 view.space().name

@@ -30,12 +30,14 @@ use crate::access::rights::Right;
 use crate::access::view::View;
 use crate::api::{self, Gap, Lack};
 use crate::desk::Desk;
+use crate::figures::ListFigures;
 use crate::mirror::copy::LocalCopy;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
+use crate::mirror::section::SectionRows;
 use crate::mirror::table::Table;
 use crate::problem::{Code, Problem};
-use crate::spaces::overlap;
+use crate::spaces::{Book, overlap};
 use crate::totals::{Lacks, Totals};
 
 pub(crate) const ROWS_DEFAULT: usize = 100;
@@ -57,6 +59,34 @@ pub(crate) struct Selection {
     pub(crate) locale: Option<Locale>,
     pub(crate) offset: usize,
     pub(crate) limit: usize,
+    /// The figures that the rows have as further fields, if the caller has asked for them.
+    pub(crate) figures: Option<ListFigures>,
+}
+
+impl Selection {
+    /// Returns the names of the columns by which the list is filtered, sorted or grouped.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        let filtered = self
+            .filters
+            .iter()
+            .filter_map(|filter| filter.split(':').next());
+        let sorted = self.sort.strip_prefix('-').unwrap_or(&self.sort);
+        filtered.chain([sorted]).chain(self.group_by.as_deref())
+    }
+
+    /// Returns the columns of the space `name` that `caller` may read.
+    fn view<'b>(
+        &self,
+        caller: &Caller,
+        book: &'b Arc<Book>,
+        name: &str,
+    ) -> Result<View<'b>, Problem> {
+        let Some(figures) = &self.figures else {
+            return Ok(caller.view(Right::Read, book, name)?);
+        };
+        figures.require(book)?;
+        Ok(caller.view_with_figures(book, name, figures.month)?)
+    }
 }
 
 /// The copy from which a list is made.
@@ -89,7 +119,7 @@ impl Desk {
     ) -> Result<api::Records, Problem> {
         let source = self.current_source(current, space)?;
         let book = Arc::clone(&source.copy.book);
-        let view = &caller.view(Right::Read, &book, space)?;
+        let view = &selection.view(caller, &book, space)?;
         let mut listed = select_page(source, view, selection)?;
 
         listed.gaps.retain(Gap::is_avoidable);
@@ -131,7 +161,7 @@ impl Desk {
     ) -> Result<api::PartialRecords, Problem> {
         let source = self.any_source(current, space);
         let book = Arc::clone(&source.copy.book);
-        let view = &caller.view(Right::Read, &book, space)?;
+        let view = &selection.view(caller, &book, space)?;
         let listed = select_page(source, view, selection)?;
 
         let groups = listed.groups.iter().take(GROUPS_MAX);
@@ -220,6 +250,7 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
     gaps.extend(gaps::of_table(table, &conditions));
 
     let is_range = conditions.are_only_a_range()
+        && selection.figures.is_none()
         && selection.locale.is_none()
         && selection.group_by.is_none()
         && matches!(selection.sort.as_str(), "" | "_key")
@@ -236,8 +267,17 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
         drop(copy);
     } else {
         // A long search must not hold up the task that keeps the copy current.
-        let sections = table.sections(&conditions.range);
+        let mut sections = table.sections(&conditions.range);
         drop(copy);
+        if let Some(figures) = &selection.figures {
+            for section in &mut sections {
+                let wider = section
+                    .rows
+                    .iter()
+                    .map(|row| Arc::new(figures.add_to(row, space)));
+                *section = SectionRows::new(Vec::from_iter(wider).iter());
+            }
+        }
 
         let column = Column::of_order(&selection.sort, view)?;
         let found = Found::in_sections(sections, conditions, column);

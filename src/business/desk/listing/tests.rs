@@ -13,7 +13,7 @@ use super::*;
 use crate::json::Json;
 use crate::mirror::row::Body;
 use crate::mirror::section::Matches;
-use crate::spaces::{Book, short_key};
+use crate::spaces::short_key;
 
 const RULEBOOK: &str = r#"
 [spaces.bills]

@@ -12,7 +12,6 @@ use rust_xlsxwriter::{ExcelDateTime, Format, Workbook, Worksheet, XlsxError};
 use super::column::{Column, DAY_US, day_of, text_of_value, time_of};
 use super::{Selection, Source, gaps, select};
 use crate::access::caller::Caller;
-use crate::access::rights::Right;
 use crate::access::view::{View, Visible};
 use crate::api::{Gap, Lack, RecordState};
 use crate::decimal::Decimal;
@@ -87,7 +86,7 @@ fn export(
     admit: impl Fn(&[Gap]) -> Result<(), Problem>,
 ) -> Result<Vec<u8>, Problem> {
     let book = Arc::clone(&source.copy.book);
-    let view = &caller.view(Right::Read, &book, space)?;
+    let view = &selection.view(caller, &book, space)?;
     let fields = fields_named(columns, view)?;
 
     // With its headings, a list of this length already has too many cells.

@@ -36,7 +36,7 @@ pub(crate) struct Matches {
 }
 
 impl SectionRows {
-    pub(super) fn new<'a>(rows: impl Iterator<Item = &'a Arc<Row>>) -> Arc<Self> {
+    pub(crate) fn new<'a>(rows: impl Iterator<Item = &'a Arc<Row>>) -> Arc<Self> {
         Arc::new(Self {
             rows: rows.cloned().collect(),
             lists: Mutex::default(),

@@ -99,6 +99,18 @@ export const isSame = (a, b) => JSON.stringify(a ?? null) === JSON.stringify(b ?
 /** @param {Field | undefined} field */
 export const isNumeric = (field) => field?.type === "integer" || field?.type === "decimal";
 
+/** @type {WeakMap<Space, Field[]>} */
+const TOTAL_COLUMNS = new WeakMap();
+
+/** Returns the totals of `space` as fields, which a list can show. @param {Space} space */
+export function totalColumns(space) {
+  /** @type {Pick<Field, "type" | "is_optional" | "is_fixed" | "readers">} */
+  const common = { type: "decimal", is_optional: false, is_fixed: true, readers: [] };
+  const columns = TOTAL_COLUMNS.get(space) ?? space.totals.map((own) => ({ ...own, ...common }));
+  TOTAL_COLUMNS.set(space, columns);
+  return columns;
+}
+
 /** Returns the field whose figure stands for a record. @param {Space | undefined} space */
 export const amountField = (space) => space?.fields.find(({ name }) => name === space.amount);
 

@@ -13,7 +13,7 @@ export function askForColumns(space, query, onChosen) {
   const box = (/** @type {boolean} */ checked) =>
     Object.assign(el("input", { type: "checkbox" }), { checked });
   const shown = query.columnsOf(space);
-  const choices = [...new Set([...shown, ...space.fields])].map((field) => ({
+  const choices = [...new Set([...shown, ...query.choicesOf(space)])].map((field) => ({
     field,
     column: box(shown.includes(field)),
     sum: box(query.sumsOf(space).includes(field)),

@@ -3,7 +3,7 @@
 
 import { el, note, soft } from "../dom.js";
 import { clipped } from "../grid.js";
-import { isNumeric, labelOf, shownValue } from "./cells.js";
+import { isNumeric, labelOf, shownValue, totalColumns } from "./cells.js";
 import { action, choice, Dialog } from "./controls.js";
 import { inputFor } from "./inputs.js";
 
@@ -57,7 +57,7 @@ function operatorsFor(field) {
 
 /** @param {Space} space @param {Filter} filter @param {() => void} remove */
 export function filterChip(space, { field, operator, value }, remove) {
-  const declared = [...space.fields, KEY].find(({ name }) => name === field);
+  const declared = [...space.fields, ...totalColumns(space), KEY].find(({ name }) => name === field);
   const typed = declared?.type === "boolean" ? value === "true" : value;
   const name = `Remove the filter on ${labelOf(declared ?? field)}`;
   return el(
@@ -79,7 +79,7 @@ export function filterChip(space, { field, operator, value }, remove) {
 /** @param {Space} space @param {(filter: Filter) => void} add */
 export function askForFilter(space, add) {
   const dialog = new Dialog("small");
-  const fields = [...space.fields, KEY];
+  const fields = [...space.fields, ...totalColumns(space), KEY];
   const names = choice(
     { "aria-label": "Field" },
     fields.map((field) => [field.name, labelOf(field)]),

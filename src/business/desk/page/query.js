@@ -3,7 +3,9 @@
 
 import { numberIn, to } from "../places.js";
 import { download, inSpace, request } from "./api.js";
+import { totalColumns } from "./cells.js";
 import { LOCALE } from "./locale.js";
+import { spaceNamed } from "./session.js";
 
 /** @import { Rows, Space } from "./types.js" */
 /** @typedef {{field: string, operator: string, value: string}} Filter */
@@ -26,15 +28,29 @@ export class Query {
     /** A field, with a leading `-` for the reverse order. */
     this.sort = options.get("sort") ?? "";
     this.groupBy = options.get("group") ?? "";
+    /** The month at whose end the totals are shown, such as `2027-12`. */
+    this.month = options.get("month") ?? "";
     this.page = numberIn(options.get("page")) || 1;
     /** These two are missing while the person keeps the rulebook's choice. */
     this.columns = options.get("columns")?.split(",");
     this.sums = options.get("sums")?.split(",");
   }
 
-  /** Returns the fields that the list shows. @param {Space} space */
-  columnsOf({ fields, columns, sums }) {
-    if (!this.columns && columns.length === 0) return fields;
+  /** Returns the fields and the totals that the list can show. @param {Space} space */
+  choicesOf(space) {
+    const totals = totalColumns(space).filter((_, i) => !this.month || space.totals[i].has_months);
+    return [...space.fields, ...totals];
+  }
+
+  /** Returns the fields and the totals that the list shows. @param {Space} space */
+  columnsOf(space) {
+    const { columns, sums, totals } = space;
+    const fields = this.choicesOf(space);
+    if (!this.columns && columns.length === 0) {
+      const inputs = totals.filter(({ formula }) => !formula).map(({ name }) => name);
+      return fields.filter(({ name }) => !inputs.includes(name) || sums.includes(name));
+    }
+
     const names = new Set(this.columns ?? [...columns, ...sums]);
     return [...names].flatMap((name) => fields.filter((field) => field.name === name));
   }
@@ -60,6 +76,7 @@ export class Query {
     if (this.search) options.set("search", this.search);
     if (this.sort) options.set("sort", this.sort);
     if (this.groupBy) options.set("group", this.groupBy);
+    if (this.month) options.set("month", this.month);
     if (this.columns) options.set("columns", this.columns.join());
     if (this.sums) options.set("sums", this.sums.join());
     if (this.page > 1) options.set("page", String(this.page));
@@ -83,7 +100,11 @@ export class Query {
 
   /** The parameters that select and order the records. */
   get #selection() {
+    const space = spaceNamed(this.space);
+    const shown = space ? this.columnsOf(space) : [];
     return {
+      totals: shown.some((field) => !space?.fields.includes(field)) ? "true" : undefined,
+      month: this.month || undefined,
       filter: this.filters.map(written),
       search: this.search.trim() || undefined,
       sort: this.sort || undefined,

@@ -99,6 +99,7 @@ class SpaceView {
         this.#search(),
         this.#filterButton,
         this.#grouping(),
+        this.#month(),
         this.#chips,
         el(
           "div",
@@ -166,6 +167,20 @@ class SpaceView {
       this.#onQuery();
     };
     return select;
+  }
+
+  #month() {
+    if (!this.space.totals.some(({ has_months }) => has_months)) return null;
+
+    // A browser without a month picker shows a text box.
+    const attributes = { type: "month", placeholder: "2027-12", pattern: "\\d{4}-\\d{2}" };
+    const input = Object.assign(el("input", attributes), { value: this.query.month });
+    input.onchange = () => {
+      if (!input.reportValidity()) return;
+      this.query.month = input.value;
+      this.#onQuery();
+    };
+    return el("label", { class: "month" }, "Totals at the end of", input);
   }
 
   #addFilter() {

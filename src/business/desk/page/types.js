@@ -56,6 +56,15 @@
 /** @typedef {{due?: string, due_date?: string}} Deadline */
 /** @typedef {{value: string, unit?: string}} Amount */
 /**
+ * @typedef {object} Total A total, a formula over totals, or one of their cells.
+ * @property {string} name
+ * @property {string} [label]
+ * @property {string} [unit]
+ * @property {number} [places]
+ * @property {string} [formula]
+ * @property {boolean} has_months
+ */
+/**
  * @typedef {object} Space
  * @property {string} name
  * @property {string} [description]
@@ -64,7 +73,7 @@
  * @property {string[]} columns
  * @property {string[]} sums
  * @property {string} [amount]
- * @property {{name: string, label?: string, unit?: string, places: number}[]} totals
+ * @property {Total[]} totals
  * @property {{space: string, field: string}[]} related
  * @property {Action[]} actions
  * @property {string} [write_obstacle]

@@ -61,8 +61,13 @@ impl Settings {
             settings.add(name, "list of sums", &space.sums);
             settings.add(name, "amount", &space.amount);
             settings.add_fields(name, &space.fields);
-            for total in &space.totals {
-                settings.add(&format!("{name}.{}", total.name), "label", &total.label);
+            for figure in &space.figures {
+                let path = format!("{name}.{}", figure.name);
+                settings.add(&path, "label", &figure.label);
+                if let Some(source) = figure.source() {
+                    settings.add(&path, "formula", [&source.to_owned()]);
+                    settings.add(&path, UNIT, &figure.unit);
+                }
             }
             for action in &space.actions {
                 let item = format!("the action {name}.{}", action.name);

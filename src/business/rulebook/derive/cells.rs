@@ -13,6 +13,7 @@ use consortium_records::unstable::{
 use super::SpaceTotal;
 use crate::compile::{Generated, RuleKind, each_line, literal, rule, unless_absent};
 use crate::field::Field;
+use crate::figures::Figure;
 use crate::space::Space;
 
 /// The cell and the months that an expression asks for. Each part is an expanded expression.
@@ -72,6 +73,30 @@ impl Selection {
             sum_of_parts(&years, &format!("_part < {year}")),
             sum_of_parts(&months, &format!("_part <= {first_day}"))
         ))
+    }
+
+    /// Checks that this selects one cell of the formula `figure`.
+    pub(crate) fn check_figure(&self, figure: &Figure) -> Result<(), String> {
+        let name = &figure.name;
+        if self.period != Period::All && !figure.has_months {
+            return Err(format!("no total in {name} is kept per month"));
+        }
+        if self.values.len() != figure.choices.len() {
+            let indexes = "[VALUE]".repeat(figure.choices.len());
+            return Err(format!("read the figure {name} as {name}{indexes}"));
+        }
+        Ok(())
+    }
+
+    /// Returns what this selects from a total in a formula. An opening balance has no month, so it
+    /// counts up to every month, but belongs to no single one.
+    pub(crate) fn of_input(&self, declared: &SpaceTotal) -> Self {
+        let mut selection = self.clone();
+        selection.values.truncate(declared.per.len());
+        if declared.month.is_none() && matches!(self.period, Period::UpToMonth(_)) {
+            selection.period = Period::All;
+        }
+        selection
     }
 
     fn check(&self, declared: &SpaceTotal) -> Result<(), String> {

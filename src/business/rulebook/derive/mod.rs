@@ -35,12 +35,6 @@ use crate::space::Space;
 pub struct SpaceTotal {
     /// The name, which no field of the space has.
     pub name: String,
-    /// The name for people, if the rulebook states one.
-    pub label: Option<String>,
-    /// The unit of the field that it adds up.
-    pub unit: Option<String>,
-    /// The decimal places of that field.
-    pub places: u8,
     /// The fields whose values choose one of its cells.
     pub per: Vec<String>,
     /// The values that each of those fields can have, if it has `one_of`.

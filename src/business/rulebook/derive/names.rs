@@ -14,6 +14,7 @@ use super::SpaceTotal;
 use super::cells::{Period, Selection};
 use crate::compile::{list, literal};
 use crate::field::{Field, Kind};
+use crate::figures::Figure;
 use crate::space::Space;
 
 /// The names that a rule has without declaring them.
@@ -76,6 +77,12 @@ enum Meaning<'a> {
         declared: &'a SpaceTotal,
         lookup: &'static str,
         name: String,
+    },
+    /// A formula over the totals of a record, which the function `lookup` reads.
+    Figure {
+        figure: &'a Figure,
+        lookup: &'static str,
+        place: Place<'a>,
     },
 }
 
@@ -145,6 +152,23 @@ impl Expansion<'_, '_> {
                 };
                 Ok((selection.read(declared, lookup, &name)?, end))
             }
+            Meaning::Figure {
+                figure,
+                lookup,
+                place,
+            } => {
+                let (selection, end) = self.selection(end, depth)?;
+                selection.check_figure(figure)?;
+                let text = figure.substitute(|name| match place.space.total(name) {
+                    Some(declared) => {
+                        selection
+                            .of_input(declared)
+                            .read(declared, lookup, &place.name)
+                    }
+                    None => Ok(format!("{}.{name}", place.value)),
+                });
+                Ok((text?, end))
+            }
         }
     }
 
@@ -190,6 +214,17 @@ impl<'a> Place<'a> {
             name: name.into(),
         }
     }
+}
+
+/// Returns the totals and fields that `figure` uses in the record to which `via` leads.
+fn inputs_of(figure: &Figure, space: &Space, via: &[String]) -> Vec<Input> {
+    let input = |name: &String| Input {
+        via: via.to_vec(),
+        space: space.name.clone(),
+        name: name.clone(),
+        is_total: figure.totals.contains(name),
+    };
+    figure.totals.union(&figure.fields).map(input).collect()
 }
 
 fn whole_key(space: &Space, name: &str) -> String {
@@ -258,7 +293,7 @@ impl<'a> Names<'a> {
         };
 
         // A formula cannot use the built-in names, so there they can only mean fields.
-        let is_declared = space.field(first).is_some() || space.total(first).is_some();
+        let is_declared = space.field(first).is_some() || space.figure(first).is_some();
         if is_declared && (purpose == Purpose::Formula || !BUILT_IN.contains(&first)) {
             return self.follow(place, words, purpose, found);
         }
@@ -308,6 +343,16 @@ impl<'a> Names<'a> {
 
         let mut via: Vec<String> = Vec::new();
         for (word, count) in words.iter().zip(1..) {
+            if let Some(figure) = place.space.formula_total(word) {
+                found.inputs.extend(inputs_of(figure, place.space, &via));
+                let meaning = Meaning::Figure {
+                    figure,
+                    lookup: totals,
+                    place,
+                };
+                return Ok((meaning, count));
+            }
+
             let total = place.space.total(word);
             let field = place.space.field(word);
             if total.is_none() && field.is_none() {

@@ -6,7 +6,7 @@ use consortium_records::unstable::TOTALS_MAX;
 
 use super::cases::json;
 use super::item::{Item, Table};
-use super::{rules, totals, writers};
+use super::{figures, rules, totals, writers};
 use crate::book::Edition;
 use crate::derive::privacy::infer_readers;
 use crate::derive::{Flaw, Names};
@@ -84,8 +84,14 @@ pub(super) fn link(
             if totals_count > TOTALS_MAX {
                 return Err(entry.key_error("a rulebook can have at most 64 totals"));
             }
-            let total = totals::total(entry, &spaces[index], spaces)?;
-            spaces[index].totals.push(total);
+            if !figures::is_formula(entry) {
+                let total = totals::total(entry, &spaces[index], spaces)?;
+                spaces[index].totals.push(total);
+            }
+        }
+        for entry in item.table()?.entries("totals")? {
+            let figure = figures::figure(entry, &spaces[index])?;
+            spaces[index].figures.push(figure);
         }
     }
 

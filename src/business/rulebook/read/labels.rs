@@ -11,6 +11,7 @@ use super::item::{Item, Table};
 use super::totals::named_field;
 use crate::error::Error;
 use crate::field::{Field, Kind};
+use crate::figures::Figure;
 use crate::kind::Form;
 use crate::space::Space;
 
@@ -85,15 +86,17 @@ pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space]) -> Result<(), Error>
     for (item, space) in items.iter().zip(&mut *spaces) {
         let table = item.table()?;
         space.label = of_spaces.of(*item)?;
-        space.columns = field_names(&table, "columns", space)?;
+        space.columns = column_names(&table, "columns", space)?;
         space.amount = table.read("amount", |item| number(item, space))?;
-        space.sums = field_names(&table, "sums", space)?;
+        space.sums = column_names(&table, "sums", space)?;
         for item in table.read("sums", Item::list)?.unwrap_or_default() {
-            number(item, space)?;
+            if space.figure(item.string()?).is_none() {
+                number(item, space)?;
+            }
         }
 
         let names = space.fields.iter().map(|field| &field.name);
-        let mut siblings = Siblings::new(names.chain(space.totals.iter().map(|total| &total.name)));
+        let mut siblings = Siblings::new(names.chain(space.figures.iter().map(|own| &own.name)));
         for (item, field) in table.entries("fields")?.into_iter().zip(&mut space.fields) {
             add_to_field(item, field, &mut siblings)?;
             units.insert((space.name.clone(), field.name.clone()), field.unit.clone());
@@ -102,18 +105,73 @@ pub(super) fn add(items: &[Item<'_>], spaces: &mut [Space]) -> Result<(), Error>
                 units.insert((space.name.clone(), path), column.unit.clone());
             }
         }
-        for (item, total) in table.entries("totals")?.into_iter().zip(&mut space.totals) {
-            total.label = siblings.of(item)?;
+        for (item, figure) in table.entries("totals")?.into_iter().zip(&mut space.figures) {
+            if let Ok(table) = item.table() {
+                figure.label = siblings.of(item)?;
+                figure.unit = table.read("unit", unit)?;
+            }
         }
     }
 
-    for total in spaces.iter_mut().flat_map(|space| &mut space.totals) {
-        if let Some(path) = total.summed() {
-            let unit = units.get(&(total.source.clone(), path.to_owned()));
-            total.unit = unit.cloned().flatten();
+    for space in spaces {
+        for index in 0..space.figures.len() {
+            let inherited = inherited_unit(&space.figures[index], space, &units);
+            let figure = &mut space.figures[index];
+            figure.unit = figure.unit.take().or(inherited);
         }
     }
     Ok(())
+}
+
+/// Returns the unit that all inputs of `figure` have, unless it does more than add and subtract.
+/// `units` has those of all fields, by the names of their spaces and their paths.
+fn inherited_unit(
+    figure: &Figure,
+    space: &Space,
+    units: &BTreeMap<(String, String), Option<String>>,
+) -> Option<String> {
+    figure.places?;
+
+    let mut paths = Vec::new();
+    for declared in space.totals_in(figure) {
+        paths.push((declared.source.clone(), declared.summed()?.to_owned()));
+    }
+    for name in &figure.fields {
+        paths.push((space.name.clone(), name.clone()));
+    }
+
+    let first = units.get(paths.first()?)?;
+    if paths.iter().any(|path| units.get(path) != Some(first)) {
+        return None;
+    }
+    first.clone()
+}
+
+/// Reads the list `setting`, which names different fields and figures of `space`. The name of a
+/// figure with cells stands for all its columns.
+fn column_names(table: &Table<'_>, setting: &str, space: &Space) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    for item in table.read(setting, Item::list)?.unwrap_or_default() {
+        let name = item.string()?;
+        let mut named = Vec::new();
+        if let Some(figure) = space.figure(name) {
+            named.extend(figure.columns().into_iter().map(|column| column.name));
+            named.retain(|column| name == figure.name || column == name);
+        } else {
+            named.push(named_field(item, name, space)?.name.clone());
+        }
+
+        if named.is_empty() {
+            return Err(item.error(&format!(
+                "{name} is not a column: a cell is one only if one_of lists its values"
+            )));
+        }
+        if named.iter().any(|column| names.contains(column)) {
+            return Err(item.error(&format!("this list has {name} twice")));
+        }
+        names.append(&mut named);
+    }
+    Ok(names)
 }
 
 fn add_to_field(item: Item<'_>, field: &mut Field, siblings: &mut Siblings) -> Result<(), Error> {

@@ -8,6 +8,7 @@ mod cases;
 mod companies;
 mod derived;
 mod fields;
+mod figures;
 mod finished;
 mod item;
 mod labels;

@@ -111,6 +111,7 @@ pub(super) fn space(item: Item<'_>) -> Result<Space, Error> {
         generated: Vec::new(),
         writer_fields: Vec::new(),
         totals: Vec::new(),
+        figures: Vec::new(),
         kept_totals: Vec::new(),
         formulas: Vec::new(),
         company_groups: Arc::default(),

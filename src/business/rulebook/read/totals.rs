@@ -104,9 +104,6 @@ pub(super) fn total(item: Item<'_>, target: &Space, spaces: &[Space]) -> Result<
 
     Ok(SpaceTotal {
         name: name.into(),
-        label: None,
-        unit: None,
-        places: cells.places,
         per: per.iter().map(|found| found.field.name.clone()).collect(),
         choices: per.iter().map(|found| choices(found.field)).collect(),
         month: cells.month.clone(),
@@ -233,7 +230,7 @@ pub(super) fn named_field<'a>(
     name: &str,
     space: &'a Space,
 ) -> Result<&'a Field, Error> {
-    if space.total(name).is_some() {
+    if space.total(name).is_some() || space.formula_total(name).is_some() {
         return Err(item.error(&format!("{name} is a total, but this needs a field")));
     }
     let found = space.field(name);

@@ -23,6 +23,7 @@ use consortium_sheets::Locale;
 use self::forget::ForgetArgs;
 use self::space::SpaceCommand;
 use crate::shared::entry_reader::ReadAs;
+use crate::shared::figures::TotalsOptions;
 use crate::shared::reads::source::ReadSource;
 use crate::shared::spreadsheet::Separator;
 
@@ -46,6 +47,8 @@ pub(crate) enum RecordsCommand {
         /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
         #[arg(long)]
         reveal: bool,
+        #[command(flatten)]
+        figures: TotalsOptions,
         #[command(flatten)]
         how: Reading,
         #[command(flatten)]
@@ -184,9 +187,22 @@ pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(),
             prefix,
             from,
             at,
+            figures,
+            how,
+            reader,
+            ..
+        } if figures.totals => {
+            let range = how.range(prefix, from.as_deref())?;
+            Box::pin(read::totals(common, range, *at, figures.month, how, reader)).await
+        }
+        RecordsCommand::List {
+            prefix,
+            from,
+            at,
             reveal,
             how,
             reader,
+            ..
         } => {
             let query = Query::List(how.range(prefix, from.as_deref())?, *at);
             read::print(common, query, how, reader, *reveal).await

@@ -22,12 +22,13 @@ use consortium_client::entries::{self, QueryOptions};
 use consortium_records::{
     Answer, Closing, LIMIT_MAX, Moment, Next, Query, Range, is_for_fields, references_in,
 };
-use consortium_rulebook::Rulebook;
+use consortium_rulebook::{Month, Rulebook};
 use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
 use crate::commands::records::Reading;
 use crate::shared::entry_reader::{EntryReader, ReadAs};
+use crate::shared::figures::Question;
 use crate::shared::listing::{Listing, PageRemarks, is_in_breach, remarks_on};
 use crate::shared::private_fields::{NOT_OPENED, leave_out_field_spaces};
 use crate::shared::reads::gaps::{Gaps, is_export};
@@ -406,6 +407,37 @@ pub(crate) async fn print(
 
     print_all(common, &reader, query, how, reveals).await?;
     Ok(())
+}
+
+/// Prints the figures of the records in `range`.
+pub(crate) async fn totals(
+    common: &Common,
+    range: Range,
+    at: Option<Moment>,
+    month: Option<Month>,
+    how: &Reading,
+    reader: &ReadAs,
+) -> Result<(), Failure> {
+    if !range.from.is_empty() || how.limit.is_some() || how.proof.is_some() {
+        return Err(Failure::usage(
+            ErrorName::Unsupported,
+            "a list of totals takes none of --from, --limit and --proof",
+            "use a longer prefix, or prove one record with `consortium get KEY --totals --proof FILE`",
+        ));
+    }
+
+    // The records that are added up lie in other spaces.
+    let source = ReadSource::find(common, &how.source, true).await?;
+    let reader = reader.of(common, &source, b"").await?;
+    let question = Question {
+        reader: &reader,
+        at,
+        month,
+        partial: how.partial,
+    };
+    question
+        .print_list(common, &range.prefix, how.locale())
+        .await
 }
 
 /// Prints the versions of `key`. The list starts at version number `from`, or at the version that

@@ -45,6 +45,9 @@ enum ProofReport {
         /// The rulebook that governed a write, if that is what the file proves.
         #[serde(skip_serializing_if = "Option::is_none")]
         governing: Option<serde_json::Value>,
+        /// The figures of a record, if that is what the file proves.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        totals: Option<serde_json::Value>,
         #[serde(skip)]
         table: String,
     },

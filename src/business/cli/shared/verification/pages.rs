@@ -1,15 +1,18 @@
 //! Checks a proof file with several pages, and says what it proves and what it cannot show.
 
+use consortium_api::Encoding;
 use consortium_blocks::{Genesis, Header};
 use consortium_business_procedures::rulebook::Governing;
 use consortium_cli::shared::verification::Report;
 use consortium_cli::shared::verification::proof::Proofs;
 use consortium_cli::shell::terminal;
+use consortium_client::entries::ProvedTotals;
 use consortium_client::{ClientError, PagesFile, ProofFile, ProvedAnswer};
-use consortium_records::{Answer, Closing, Query};
+use consortium_records::{Answer, Closing, Moment, Query};
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
+use crate::shared::figures::{figures_json, figures_text};
 use crate::shared::governing::{governing_json, governing_text};
 use crate::shared::page_tables;
 use crate::shared::private_fields::answer_json;
@@ -73,15 +76,54 @@ pub(super) fn fill(
         );
     }
 
+    let totals = ProvedTotals::of(&answers);
+    if let Some(totals) = &totals {
+        sentences = vec![totals_text(totals, &answers[0].query, header)];
+        tables = vec![figures_text(&totals.figures)];
+    }
+
     report.statement = Some(sentences.join(" "));
     let facts = ProofReport::Pages {
         complete: answers.iter().all(|proved| proved.closed.is_empty()),
         answers: reports,
         governing: governing.as_ref().map(governing_json),
+        totals: totals.as_ref().map(totals_json),
         table: tables.join("\n\n"),
     };
     facts.add_to(report);
     Ok(())
+}
+
+/// States the figures that follow the report. `query` is the one for their record.
+fn totals_text(totals: &ProvedTotals, query: &Query, header: &Header) -> String {
+    let key = statement::quoted(&totals.key);
+    let mut sentence = format!("{}, {key} had the totals below", statement::moment(header));
+    match totals.at {
+        Some(Moment::Height(height)) => sentence += &format!(" as of block {height}"),
+        Some(time @ Moment::Time(_)) => sentence += &format!(" as of {time}"),
+        None => {}
+    }
+    if let Some(month) = totals.month {
+        sentence += &format!(", counting the records that are dated up to the end of {month}");
+    }
+    sentence += ".";
+
+    if totals.figures.iter().any(|(_, value)| value.is_none()) {
+        sentence += " One without a value is private, or was still being counted.";
+    }
+    if totals.at.is_some() {
+        sentence += " A record that a ballot has removed is not counted.";
+    }
+    sentence + statement::later_time(query, header)
+}
+
+fn totals_json(totals: &ProvedTotals) -> Value {
+    json!({
+        "key": Encoding::write(&totals.key).0,
+        "at": totals.at.map(|at| at.to_string()),
+        "month": totals.month.map(|month| month.to_string()),
+        "figures": figures_json(&totals.figures),
+    })
 }
 
 /// States one answer. Also returns its items, which follow the report.

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use consortium_records::unstable::{ZERO_TOTAL, incomplete_key_of};
+use consortium_rulebook::Rulebook;
 
-use super::object::Object;
 use super::open::{Opening, read_boxed};
 use super::rules::Pending;
 use crate::entries::{Entries, Error};
@@ -39,44 +39,18 @@ impl Opening {
 }
 
 impl Entries {
-    /// Returns the name and the present value of each total of the record `key`, in the order of
-    /// the rulebook. A value is a JSON number, or `None` if the reader cannot see all its records,
-    /// one of them is in breach, or the members are still counting them.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Entries::list`].
-    pub async fn totals(
+    /// Returns the present value of the private total that rules read under `key`. Returns `None`
+    /// if the reader cannot see all its records, or if one of them is in breach.
+    pub(in crate::entries) async fn private_total(
         &self,
-        key: impl AsRef<[u8]>,
-    ) -> Result<Vec<(String, Option<String>)>, Error> {
-        let key = key.as_ref();
-        let Some(book) = self.rulebook().await? else {
-            return Ok(Vec::new());
+        book: &Rulebook,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, Error> {
+        let Some(total) = book.private_total(key) else {
+            return Ok(None);
         };
-        let Some(space) = book.space_of(key) else {
-            return Ok(Vec::new());
-        };
-
         let opening = Opening::new(self);
-        let mut totals = Vec::new();
-        for declared in &space.totals {
-            let prefix = declared.total.key_prefix();
-            let total_key = Bytes::from([prefix.as_bytes(), &key[space.prefix.len()..]].concat());
-            let value = match book.private_total(&total_key) {
-                Some(total) => {
-                    let present = opening.pending_total(&total, &Pending::new(&book)).await?;
-                    present.before.json().cloned()
-                }
-                None => opening.complete_total(&total_key).await?,
-            };
-
-            // A total without an entry has no decimal places yet.
-            let units = value.and_then(|value| declared.total.from_value(&value));
-            let object = units.and_then(|units| Object::parse(&declared.total.to_value(units)));
-            let number = object.and_then(|object| Some(object.get("total")?.to_owned()));
-            totals.push((declared.name.clone(), number));
-        }
-        Ok(totals)
+        let present = opening.pending_total(&total, &Pending::new(book)).await?;
+        Ok(present.before.json().cloned())
     }
 }

@@ -25,6 +25,7 @@ use tokio_postgres::Client;
 
 use super::action::{Action, write_actions};
 use super::agreements::{self, Step};
+use super::figures::FigureViews;
 use super::history;
 use super::orphans;
 use super::private::Afterwards;
@@ -58,6 +59,7 @@ pub(super) struct Copies<'a> {
     written_until_us: u64,
     schedule: Schedule<'a>,
     declarations: Declarations<'a>,
+    figures: FigureViews<'a>,
     /// Whether a version of the rulebook has taken effect since the last commit.
     has_new_rulebook: bool,
 }
@@ -82,6 +84,7 @@ impl<'a> Copies<'a> {
             written_until_us: 0,
             schedule: Schedule::new(plan),
             declarations: Declarations::open(plan, now.height.0).await?,
+            figures: FigureViews::new(plan),
             has_new_rulebook: false,
         };
         if is_new {
@@ -237,6 +240,7 @@ impl<'a> Copies<'a> {
     /// Continues with the first event after the state of `now`.
     pub(super) fn skip_to(&mut self, now: &Page) {
         self.declarations.mark_stale();
+        self.figures.mark_stale();
         let saved = &mut self.saved;
         saved.miss_from(saved.time_us);
         saved.skipped_after_us.get_or_insert(saved.time_us);
@@ -307,6 +311,10 @@ impl<'a> Copies<'a> {
     }
 
     async fn on_write(&mut self, change: &Change) -> Result<bool, Halt> {
+        let book = self.declarations.rulebook();
+        let value = change.value.as_deref();
+        self.figures.on_write(book, &change.stored_key, value);
+
         let plan = self.plan;
         let mut has_changed = false;
         for (name, space) in &self.saved.tables {
@@ -407,6 +415,7 @@ impl<'a> Copies<'a> {
             self.declarations.mark_stale();
         }
 
+        self.figures.on_reload(self.declarations.rulebook(), reload);
         self.saved.are_agreements_stale = true;
         for space in self.saved.tables.values_mut() {
             let prefix = space.prefix.as_bytes();
@@ -519,7 +528,8 @@ impl<'a> Copies<'a> {
     pub(super) fn until_due(&self) -> Option<Duration> {
         let tables = self.schedule.until_due(&self.saved);
         let columns = self.declarations.until_due(&self.saved);
-        tables.into_iter().chain(columns).min()
+        let figures = self.figures.until_due();
+        tables.into_iter().chain(columns).chain(figures).min()
     }
 
     /// Writes the changes, the reloads that are due and the position. Returns the changed tables.
@@ -560,8 +570,14 @@ impl<'a> Copies<'a> {
 
         let saved = &mut self.saved;
         let declared = self.declarations.run(client, saved, &mut changed);
-        self.schedule.is_urgent |= Box::pin(declared).await?;
+        if Box::pin(declared).await? {
+            self.schedule.is_urgent = true;
+            self.figures.mark_stale();
+        }
         self.schedule.run(client, saved, &mut changed).await?;
+
+        let book = self.declarations.rulebook();
+        Box::pin(self.figures.run(client, book, saved.next, &mut changed)).await?;
         saved.save(client).await?;
         Ok(changed)
     }

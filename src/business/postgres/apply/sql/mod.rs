@@ -16,6 +16,7 @@ mod columns;
 mod copies;
 mod displaced;
 mod fetch;
+mod figures;
 mod history;
 mod json;
 mod listing;

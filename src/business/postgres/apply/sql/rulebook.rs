@@ -101,6 +101,10 @@ impl<'a> Declarations<'a> {
         self.is_stale = self.plan.sql.follows_rulebook();
     }
 
+    pub(super) fn rulebook(&self) -> Option<&Rulebook> {
+        self.rulebook.as_ref()
+    }
+
     fn spaces(&self) -> &[consortium_rulebook::Space] {
         self.rulebook.as_ref().map_or(&[], Rulebook::spaces)
     }
