@@ -178,6 +178,7 @@ fn case(entry: Spanned<Entry>, shared: &Example) -> Result<Case, Problem> {
             space: shared.space.clone(),
             forgetting: entry.forget_written.map(seconds).transpose()?,
             written: BTreeMap::new(),
+            fallbacks: BTreeMap::new(),
             state,
             changes: puts.chain(deletes).collect(),
         },
