@@ -125,6 +125,7 @@ impl<'a> ResultBudget<'a> {
     /// Returns the outcome of `execute`, or postpones it if the signer's account has no room.
     pub(crate) fn spend(
         &mut self,
+        signers: &'a crate::Signers,
         signer: &'a Signer,
         execute: impl FnOnce() -> Outcome,
     ) -> Outcome {
@@ -133,7 +134,7 @@ impl<'a> ResultBudget<'a> {
             return execute();
         }
 
-        let used_bytes = self.0.entry(signer.account()).or_default();
+        let used_bytes = self.0.entry(signers.payer(signer.account())).or_default();
         if *used_bytes >= ACCOUNT_RESULT_BYTES_MAX {
             return Outcome::postponed();
         }

@@ -400,7 +400,7 @@ impl<H: Handler> Application for Handled<H> {
             {
                 let state = State::new(kv, &self.index, context);
                 let answer = || (queries.answer)(&self.handler, query, &state);
-                return budget.spend(context.signer(), answer);
+                return budget.spend(signers, context.signer(), answer);
             }
             apply(&self.handler, kv, &mut self.index, operation, context)
         })

@@ -158,7 +158,7 @@ impl<M: StateMachine> Application for Replicated<M> {
         for (index, bytes) in block.operations.iter().enumerate() {
             let context = Context::new(block.timestamp_us, signers.of(index), signers.rules());
             let respond = || self.respond(bytes, &context, &mut journal);
-            results.push(budget.spend(context.signer, respond));
+            results.push(budget.spend(signers, context.signer, respond));
         }
 
         self.saved.save(&journal, || self.machine.snapshot());

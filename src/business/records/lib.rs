@@ -45,8 +45,8 @@ use bytes::Bytes;
 use consortium_application::kv::{self, Kv, ROOTS_MAX, check_error};
 use consortium_application::{
     Application, Block, Change, CheckError, Chunks, Executed, Image, KeyAccess, LedgerRules,
-    Outcome, Paged, Piece, Pieces, Plugin, Reach, Reader, Registration, ResourceUse, RestoreError,
-    SavedEntries, Service, Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
+    Outcome, Paged, Piece, Pieces, Plugin, Reach, Reader, Registration, RestoreError, SavedEntries,
+    Service, Signers, Snapshot, Store, TableEntries, VerifyError,
 };
 use consortium_blocks::Feature;
 use consortium_crypto::{Digest, Domain, Hasher};
@@ -106,7 +106,7 @@ pub use self::encoding::title::TITLE_BYTES_MAX;
 pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
 pub use self::encoding::update::{FieldSet, UPDATE_RECORDS_MAX, Update};
 use self::encoding::{json, private, rows};
-use self::features::budget::{Budget, Limits, Meter};
+use self::features::budget::{Budget, Limits, Meter, UsageCounters};
 pub use self::features::budget::{OPERATION_WORK, WORK_PER_BYTE};
 use self::features::closer::{self, Closer};
 use self::features::conversion;
@@ -216,18 +216,12 @@ impl Records {
         ]
     }
 
-    fn usage(&self) -> Usage {
-        let all = self
-            .limits
-            .0
-            .into_iter()
-            .zip(self.limits.large().0)
-            .zip(self.tallies());
-        let resources = all.map(|(((resource, limit), (_, large_limit)), tally)| {
-            ResourceUse::new(resource, limit, large_limit, tally.to_map())
-        });
-        let removals = self.removals.len() + self.spaces.totals.incomplete().len();
-        Usage::new(resources.collect(), removals)
+    fn counted(&self) -> UsageCounters {
+        UsageCounters {
+            limits: self.limits,
+            tallies: self.tallies().map(Tally::clone),
+            removals: self.removals.len() + self.spaces.totals.incomplete().len(),
+        }
     }
 
     /// Retains the current state for proofs, and returns its root.
@@ -444,7 +438,7 @@ impl Application for Records {
             height: self.height,
             state: self.draft.state.clone(),
             sealed: self.sealed.clone(),
-            usage: self.usage(),
+            usage: Some(self.counted()),
             admission: Default::default(),
             derived: Some(Derived::of(
                 &self.draft.counters,

@@ -195,10 +195,10 @@ impl Member {
         self.status.is_ready() && self.key.is_some() && self.weight > 0
     }
 
-    /// Returns the member's entry for a reconfiguration block, or `None` if it has not joined, is on
-    /// its way out or has no key.
+    /// Returns the member's entry for a reconfiguration block, or `None` if it has no vote or no
+    /// key. A group engine counts everybody in that block, so a newcomer must not be in it.
     pub fn listed(&self) -> Option<body::Listed> {
-        if !self.status.has_joined() {
+        if !self.has_vote() {
             return None;
         }
 

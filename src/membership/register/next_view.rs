@@ -48,8 +48,8 @@ impl Register {
         self.footing().committee(seed)
     }
 
-    /// Returns the list for a reconfiguration block: every member that has joined and has a key, in
-    /// order of id.
+    /// Returns the list for a reconfiguration block: every member with a vote and a key, in order
+    /// of id.
     pub fn listed(&self) -> Vec<Listed> {
         self.members.values().filter_map(Member::listed).collect()
     }

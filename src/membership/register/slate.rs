@@ -37,7 +37,7 @@ pub struct Footing {
 pub struct Slate {
     /// The height at which the list was frozen.
     pub height: Height,
-    /// The members as a reconfiguration block lists them.
+    /// Every member with a vote and a key, in order of id, as a reconfiguration block lists them.
     pub listed: Vec<Listed>,
     /// The candidates and rules for the draw.
     pub footing: Footing,

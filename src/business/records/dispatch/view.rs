@@ -20,6 +20,7 @@ use crate::encoding::query::Query;
 use crate::encoding::rows::{self, ENTRY, Head};
 use crate::encoding::space::Who;
 use crate::encoding::transaction::Transaction;
+use crate::features::budget::UsageCounters;
 use crate::features::conversion;
 use crate::queries::admission::{self, Intake};
 use crate::queries::closed::{Source, describe_missing};
@@ -38,8 +39,8 @@ pub(crate) struct View {
     pub(crate) height: u64,
     pub(crate) state: State,
     pub(crate) sealed: Sealed,
-    /// The usage in the newest state. It is empty in a view of a past state.
-    pub(crate) usage: Usage,
+    /// The usage in the newest state. A view of a past state lacks it.
+    pub(crate) usage: Option<UsageCounters>,
     /// What writers may send. It is read when it is first needed.
     pub(crate) admission: OnceLock<Admission>,
     /// What a dry run needs. A view of a past state lacks it.
@@ -137,7 +138,7 @@ impl Reader for View {
             height,
             state: state.clone(),
             sealed: [(height, (*root, state.clone()))].into(),
-            usage: Usage::default(),
+            usage: None,
             admission: OnceLock::new(),
             derived: None,
         }))
@@ -156,7 +157,9 @@ impl Reader for View {
     }
 
     fn usage(&self) -> Usage {
-        self.usage.clone()
+        self.usage
+            .as_ref()
+            .map_or_else(Usage::default, UsageCounters::report)
     }
 
     fn idle_operation(&self, rules: LedgerRules) -> Option<Vec<u8>> {

@@ -6,6 +6,8 @@
 //! accounts like any other resource, so costly operations cannot delay those of other accounts. An
 //! operation that does not fit into the block is [postponed](Outcome::postponed), never rejected.
 //!
+//! A partner has no share. Its work and its storage count for its sponsor.
+//!
 //! An update may need more than its account's share, but never more than the share and the common
 //! room together. It therefore always fits into a block that has no other costly operation, and the
 //! bounds of a block are the same with and without updates.
@@ -17,7 +19,7 @@ use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 use consortium_application::kv::{self, STATE_BYTES_MAX};
-use consortium_application::{Outcome, Signer, Signers};
+use consortium_application::{Outcome, ResourceUse, Signer, Signers, Usage};
 use consortium_blocks::Feature;
 use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
 use consortium_crypto::{Digest, PublicKey};
@@ -103,6 +105,27 @@ impl Limits {
     }
 }
 
+/// The counters from which a reader reports the usage. Few readers are asked for that report, and
+/// it takes longer the more accounts there are, so it is made on demand.
+pub(crate) struct UsageCounters {
+    pub(crate) limits: Limits,
+    pub(crate) tallies: [Tally; 3],
+    pub(crate) removals: usize,
+}
+
+impl UsageCounters {
+    pub(crate) fn report(&self) -> Usage {
+        let limits = self.limits.0.into_iter().zip(self.limits.large().0);
+        let resources =
+            limits
+                .zip(&self.tallies)
+                .map(|(((resource, limit), (_, large_limit)), tally)| {
+                    ResourceUse::new(resource, limit, large_limit, tally.to_map())
+                });
+        Usage::new(resources.collect(), self.removals)
+    }
+}
+
 /// A resource with the part of its common room that is still free. Room that an operation releases
 /// becomes free in the next block.
 struct Room<'a> {
@@ -111,8 +134,58 @@ struct Room<'a> {
     free: u64,
 }
 
+impl<'a> Room<'a> {
+    fn new(division: Division<'a>, used: &Tally, signers: &Signers) -> Self {
+        let common = division.common();
+
+        // Adding up by sponsor visits every partner. While there is ample room, everything counts
+        // as taken from the common room instead.
+        let free = if signers.sponsors().is_empty() {
+            division.free(used.iter())
+        } else if used.total() <= common / 4 {
+            common - used.total()
+        } else {
+            division.free(signers.sponsors().by_payer(used.iter()))
+        };
+        Self {
+            division,
+            common,
+            free,
+        }
+    }
+
+    /// Returns how much of the common room `payer` needs in order to use `more`, or `None` if there
+    /// is not enough.
+    fn need(
+        &self,
+        resource: Resource,
+        payer: &str,
+        used: &Tally,
+        more: u64,
+        signers: &Signers,
+    ) -> Option<u64> {
+        let available = self
+            .free
+            .saturating_sub(resource.held_back(payer, self.common));
+
+        // The next block measures the room again, so taking too much of it now is harmless.
+        let mut partners = signers.sponsors().partners_of(payer).peekable();
+        if partners.peek().is_some() && more <= available / 2 {
+            return Some(more);
+        }
+
+        let used = partners
+            .chain([payer])
+            .map(|account| used.of(account))
+            .sum();
+        let beyond = beyond_share(used, self.division.share(payer), more);
+        (beyond <= available).then_some(beyond)
+    }
+}
+
 /// One kind of work that the accounts divide within a block.
 struct BlockWork<'a> {
+    signers: &'a Signers,
     division: Division<'a>,
     share_min: u64,
     free: u64,
@@ -123,6 +196,7 @@ impl<'a> BlockWork<'a> {
     fn new(limit: u64, share_min: u64, signers: &'a Signers) -> Self {
         let division = Division::new(limit, signers.members());
         Self {
+            signers,
             division,
             share_min,
             free: division.common(),
@@ -136,7 +210,7 @@ impl<'a> BlockWork<'a> {
             return u64::MAX;
         }
 
-        let account = signer.account();
+        let account = self.signers.payer(signer.account());
         let share = self.division.share(account).max(self.share_min);
         share.saturating_sub(self.used.of(account)) + self.free
     }
@@ -146,7 +220,7 @@ impl<'a> BlockWork<'a> {
             return Ok(());
         }
 
-        let account = signer.account();
+        let account = self.signers.payer(signer.account());
         let share = self.division.share(account).max(self.share_min);
         let beyond = beyond_share(self.used.of(account), share, amount);
 
@@ -200,6 +274,7 @@ impl Hash for PaidPage {
 
 /// The storage and the work that remain available to the operations of one block.
 pub(crate) struct Budget<'a> {
+    signers: &'a Signers,
     rooms: BTreeMap<Resource, Room<'a>>,
     keys: BlockWork<'a>,
     long_bytes: BlockWork<'a>,
@@ -237,15 +312,11 @@ impl<'a> Budget<'a> {
         let resources = limits.0.into_iter().zip(used);
         let rooms = resources.map(|((resource, limit), used)| {
             let division = signers.division(resource, limit);
-            let room = Room {
-                division,
-                common: division.common(),
-                free: division.free(used.iter()),
-            };
-            (resource, room)
+            (resource, Room::new(division, used, signers))
         });
 
         Self {
+            signers,
             rooms: rooms.collect(),
             keys: BlockWork::new(BLOCK_KEYS, KEYS_MAX as u64, signers),
             long_bytes: BlockWork::new(BLOCK_LONG_BYTES, SHARE_BYTES_MIN, signers),
@@ -300,15 +371,12 @@ impl<'a> Budget<'a> {
         account: &str,
         needs: [(Resource, &Tally, u64); N],
     ) -> Result<(), Outcome> {
+        let payer = self.signers.payer(account);
         let mut taken = [0; N];
         for ((resource, used, more), taken) in needs.iter().zip(&mut taken) {
             let room = &self.rooms[resource];
-            let share = room.division.share(account);
-            *taken = beyond_share(used.of(account), share, *more);
-            let held_back = resource.held_back(account, room.common);
-            if *taken > room.free.saturating_sub(held_back) {
-                return Err(full(account, *resource, share));
-            }
+            let need = room.need(*resource, payer, used, *more, self.signers);
+            *taken = need.ok_or_else(|| full(payer, *resource, room.division.share(payer)))?;
         }
 
         for ((resource, ..), taken) in needs.iter().zip(taken) {
@@ -445,7 +513,8 @@ impl<'a, 'b> Meter<'a, 'b> {
         self.keys_left = self.keys_left.checked_sub(count).ok_or_else(costly)?;
         budget.keys.take(self.signer, count as u64)?;
         if self.is_update && *self.signer != Signer::Vote {
-            budget.update_keys.add(self.signer.account(), count as u64);
+            let payer = budget.signers.payer(self.signer.account());
+            budget.update_keys.add(payer, count as u64);
         }
         Ok(())
     }
@@ -538,7 +607,9 @@ impl<'a, 'b> Meter<'a, 'b> {
     pub(crate) fn check_steps_left(&self) -> Result<(), Outcome> {
         if let Some(budget) = &self.budget
             && *self.signer != Signer::Vote
-            && budget.out_of_steps.contains(self.signer.account())
+            && budget
+                .out_of_steps
+                .contains(budget.signers.payer(self.signer.account()))
         {
             return Err(Outcome::postponed());
         }
@@ -566,7 +637,8 @@ impl<'a, 'b> Meter<'a, 'b> {
     /// Records that the signer's account has no steps left, and returns the postponement.
     pub(crate) fn run_out_of_steps(&mut self) -> Outcome {
         if let Some(budget) = &mut self.budget {
-            budget.out_of_steps.insert(self.signer.account().to_owned());
+            let payer = budget.signers.payer(self.signer.account());
+            budget.out_of_steps.insert(payer.to_owned());
         }
         Outcome::postponed()
     }
@@ -588,7 +660,8 @@ impl<'a, 'b> Meter<'a, 'b> {
         let unpaid = steps.saturating_sub(self.operation_bytes as u64);
         let taken = budget.steps.take(self.signer, unpaid);
         if taken.is_err() {
-            budget.out_of_steps.insert(self.signer.account().to_owned());
+            let payer = budget.signers.payer(self.signer.account());
+            budget.out_of_steps.insert(payer.to_owned());
         }
         taken
     }

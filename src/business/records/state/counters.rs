@@ -8,11 +8,11 @@
 //! Results depend on these charges, so they must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use consortium_application::map::VALUE_BYTES_MAX;
 use consortium_crypto::{Digest, Domain, Hasher};
 
+pub(crate) use super::tally::Tally;
 use crate::encoding::forgettable::{STAND_IN_BYTES, digest_in};
 use crate::encoding::rows::{Head, Version};
 use crate::encoding::size_class::SizeClass;
@@ -81,47 +81,6 @@ fn short_name(key: &[u8]) -> Digest {
 pub(crate) enum Position {
     Newest,
     Earlier,
-}
-
-/// An amount for each account that has any. Cloning it takes constant time.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally(Arc<BTreeMap<String, u64>>);
-
-impl Tally {
-    pub(crate) fn of(&self, account: &str) -> u64 {
-        self.0.get(account).copied().unwrap_or(0)
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.0
-            .iter()
-            .map(|(account, used)| (account.as_str(), *used))
-    }
-
-    pub(crate) fn to_map(&self) -> Arc<BTreeMap<String, u64>> {
-        Arc::clone(&self.0)
-    }
-
-    pub(crate) fn add(&mut self, account: &str, amount: u64) {
-        let accounts = Arc::make_mut(&mut self.0);
-        match accounts.get_mut(account) {
-            Some(used) => *used += amount,
-            None if amount > 0 => {
-                accounts.insert(account.to_owned(), amount);
-            }
-            None => {}
-        }
-    }
-
-    pub(crate) fn subtract(&mut self, account: &str, amount: u64) {
-        let accounts = Arc::make_mut(&mut self.0);
-        match accounts.get_mut(account) {
-            Some(used) if *used > amount => *used -= amount,
-            Some(_) | None => {
-                accounts.remove(account);
-            }
-        }
-    }
 }
 
 /// The accounts' use of memory and disk space.

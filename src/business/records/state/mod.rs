@@ -17,6 +17,7 @@ mod serials;
 mod size_classes;
 pub(super) mod spaces;
 pub(super) mod stored;
+mod tally;
 pub(super) mod totals;
 pub(super) mod trees;
 mod unused;

@@ -278,3 +278,9 @@ pub(crate) fn execute(
         sealed,
     })
 }
+
+impl Records {
+    fn usage(&self) -> consortium_application::Usage {
+        self.counted().report()
+    }
+}

@@ -91,6 +91,32 @@ fn from_format_5_the_segments_of_a_snapshot_grow_with_a_large_state() {
 }
 
 #[test]
+fn partners_use_up_their_sponsors_share_and_take_it_along_to_the_next() {
+    let mut ledger = small(7);
+    let sponsors = Arc::make_mut(&mut ledger.partners);
+    sponsors.set("carol", "bob");
+    sponsors.set("dave", "bob");
+
+    let mut done = 0;
+    for (round, who) in ["carol", "dave", "bob", "carol"].into_iter().enumerate() {
+        done += flood(&mut ledger, who, 40, |it| {
+            put(&key(who, 40 * round + it), "")
+        })
+        .0;
+    }
+    assert_eq!(done, (27_000 + 4_000) / 400);
+    assert_eq!(ledger.says("bob", put(&key("b", 0), "")), "full");
+    assert_eq!(ledger.says("alice", put(&key("a", 0), "")), "done");
+
+    // Carol's keys fill the rest of Alice's share, which frees as much of the common room.
+    Arc::make_mut(&mut ledger.partners).set("carol", "alice");
+    assert_eq!(
+        flood(&mut ledger, "alice", 40, |it| put(&key("c", it), "")).0,
+        9
+    );
+}
+
+#[test]
 fn a_member_gets_the_common_room_but_not_another_share() {
     let mut ledger = small(3);
     let (done, last) = flood(&mut ledger, "bob/app", 200, |it| put(&key("b", it), ""));

@@ -65,6 +65,13 @@ impl World {
         let height = ledger.height();
         let register = ledger.register();
         let marks = &ledger.parts().marks;
+        let is_newcomer = register
+            .get(&member.id)
+            .is_some_and(|entry| entry.is_newcomer);
+        if is_newcomer && self.membership_plan.idle & super::membership_plan::bit(index) != 0 {
+            return;
+        }
+
         let Some(operation) = own.notice.poll(now, height, register, marks, &own.attempts) else {
             return;
         };

@@ -499,6 +499,9 @@ impl World {
 
         if self.has_membership_plan && !self.oracle.is_faulty(index) {
             self.membership_plan.follow(applied);
+            if applied.register.is_some() {
+                self.judge_voters();
+            }
         }
         if self.ground.options.sample {
             self.give_part(index, applied);

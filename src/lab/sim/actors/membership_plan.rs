@@ -5,12 +5,12 @@
 //! plan therefore enumerates every committee that could result, and counts the members in it that
 //! may be faulty (the *suspects*). A change stays pending until its effect appears in the chain.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consortium_blocks::{Genesis, ViewRules};
+use consortium_blocks::{Feature, Genesis, ViewRules};
 use consortium_committee::{Height, MemberId};
-use consortium_membership::register::{Register, Status};
+use consortium_membership::register::{Deed, Register, Status};
 use consortium_replica::ledger::Views;
 use consortium_replica::{Applied, Ledger};
 
@@ -26,6 +26,8 @@ const DRAWN: u64 = 150;
 const ACTS_MAX: u64 = 12;
 /// The maximum number of machines that may become members.
 pub(crate) const NEWCOMERS_MAX: u64 = 3;
+/// The probability, in thousandths, that a machine never follows up its invitation.
+const IDLE: u64 = 300;
 /// The maximum number of membership changes that are pending at the same time.
 const OPEN_MAX: usize = 6;
 /// How long the operators keep pursuing a change.
@@ -131,6 +133,11 @@ pub(crate) struct MembershipPlan {
     /// committee. This is `None` unless all members vote on finality.
     listed: Option<[Set; 2]>,
     by_id: BTreeMap<MemberId, usize>,
+    /// The machines that never follow up. If such a machine is invited, it does not join. If it has
+    /// applied or replaces a member, it joins but never reports that it has caught up.
+    pub(crate) idle: Set,
+    /// The serial numbers of the members that have caught up, or that joined below format 7.
+    pub(crate) earned: BTreeSet<u32>,
 }
 
 /// Draws the number of membership changes, and the number of machines that may become members.
@@ -160,6 +167,13 @@ impl MembershipPlan {
         by_id: BTreeMap<MemberId, usize>,
     ) -> Self {
         let ledger = Ledger::genesis(genesis);
+
+        // Below format 7, idle members would block the ballots.
+        let mut rng = Rng::new(options.seed, 26);
+        let may_idle = genesis.rules().has(Feature::EarnedVotes);
+        let machines = options.members..options.members + draw(options).1;
+        let idle = machines.filter(|_| may_idle && rng.per_mille(IDLE));
+
         Self {
             rng: Rng::new(options.seed, 13),
             left: draw(options).0,
@@ -173,6 +187,12 @@ impl MembershipPlan {
                 .as_ref()
                 .map(|_| [bit(options.members) - 1, 0]),
             by_id,
+            idle: idle.fold(0, |set, index| set | bit(index)),
+            earned: ledger
+                .register()
+                .members()
+                .map(|(_, member)| member.number)
+                .collect(),
         }
     }
 
@@ -192,7 +212,26 @@ impl MembershipPlan {
             self.views = (**views).clone();
         }
         if let Some(register) = &applied.register {
+            self.note_earned(register);
             self.register = Arc::clone(register);
+        }
+    }
+
+    /// Notes who has earned a vote in the newest block, after which the list is `register`.
+    fn note_earned(&mut self, register: &Register) {
+        let must_catch_up = self.register.rules_in_effect().has(Feature::EarnedVotes);
+
+        // A member can catch up and rejoin in one block, so its status alone would not show it.
+        let entries = register.audit().entries().rev().map(|(_, entry)| entry);
+        let newest = entries.take_while(|entry| entry.height == self.height);
+        let caught_up = newest.filter(|entry| entry.deed == Deed::Status(Status::CaughtUp));
+        let caught_up = BTreeSet::from_iter(caught_up.filter_map(|entry| entry.member));
+
+        for (id, member) in register.members() {
+            let has_joined_early = !must_catch_up && member.status.has_joined();
+            if has_joined_early || member.status.is_ready() || caught_up.contains(id) {
+                self.earned.insert(member.number);
+            }
         }
     }
 

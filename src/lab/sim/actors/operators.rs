@@ -91,8 +91,11 @@ impl World {
         let (done, open): (Vec<_>, Vec<_>) =
             open.into_iter().partition(|open| self.is_done(&open.act));
         self.membership_plan.open = open;
-        for _ in done {
+        for open in done {
             self.count("acts of members");
+            if matches!(open.act, Act::Join(who, _) if self.is_idle(who)) {
+                self.count("idle newcomers");
+            }
         }
     }
 
@@ -101,7 +104,11 @@ impl World {
         member.map(|member| member.status)
     }
 
-    fn has_vote(&self, index: usize) -> bool {
+    fn is_idle(&self, index: usize) -> bool {
+        self.membership_plan.idle & bit(index) != 0
+    }
+
+    fn has_joined(&self, index: usize) -> bool {
         self.status(index).is_some_and(Status::has_joined)
     }
 
@@ -110,10 +117,11 @@ impl World {
         let register = &self.membership_plan.register;
         let member = |index: usize| register.get(&self.members[index].id);
         match act {
-            Act::Join(who, _) => self.has_vote(*who),
-            Act::Leave(who) | Act::Exclude(who) => !self.has_vote(*who),
-            Act::Replace(old, new) => self.has_vote(*new) && !self.has_vote(*old),
-            Act::Heir(_, new) => self.has_vote(*new),
+            Act::Join(who, true) if self.is_idle(*who) => self.status(*who).is_some(),
+            Act::Join(who, _) => self.has_joined(*who),
+            Act::Leave(who) | Act::Exclude(who) => !self.has_joined(*who),
+            Act::Replace(old, new) => self.has_joined(*new) && !self.has_joined(*old),
+            Act::Heir(_, new) => self.has_joined(*new),
             Act::Weight(who, weight) => member(*who).is_none_or(|entry| entry.weight == *weight),
             Act::Address(who, address) => {
                 member(*who).is_none_or(|entry| entry.address == *address)
@@ -123,7 +131,7 @@ impl World {
                 let keys = &self.members[*who].keys;
                 let mut held = keys.held().map(|secret| secret.public());
                 let certified = member(*who).and_then(|entry| entry.consensus());
-                held.any(|key| Some(key) == certified) || !self.has_vote(*who)
+                held.any(|key| Some(key) == certified) || !self.has_joined(*who)
             }
         }
     }
@@ -259,7 +267,7 @@ impl World {
         match act {
             Act::Join(who, is_invited) => {
                 let status = self.status(*who);
-                if !*is_invited || status == Some(Status::Invited) {
+                if !*is_invited || status == Some(Status::Invited) && !self.is_idle(*who) {
                     self.ask(*who, rng);
                 }
                 if status.is_none() {
@@ -343,7 +351,10 @@ impl World {
 
         let operation = Operation::Move(motion.clone());
         for index in (0..self.members.len()).filter(|index| voters & bit(*index) != 0) {
-            let refuses = self.oracle.is_faulty(index) && rng.per_mille(500);
+            let entry = self.membership_plan.register.get(&self.members[index].id);
+            let is_absent =
+                self.is_idle(index) && entry.is_some_and(|entry| !entry.status.is_ready());
+            let refuses = is_absent || self.oracle.is_faulty(index) && rng.per_mille(500);
             if !refuses && !approvals.contains(&self.members[index].id) {
                 self.act(index, &operation, rng);
             }

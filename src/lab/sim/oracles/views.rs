@@ -1,4 +1,4 @@
-//! The oracles for view changes: `reconfiguration`, `quorums`, `ended` and `erasure`.
+//! The oracles for view changes: `reconfiguration`, `quorums`, `voters`, `ended` and `erasure`.
 //!
 //! Each view must start with a block that the previous committee certified, and enough members of
 //! the new committee must have new keys. When a view ends, a member must erase its key for that
@@ -31,6 +31,38 @@ impl World {
             self.breaks("reconfiguration", format!("view {}: {why}", view.id()));
         }
         self.judge_quorums(view);
+    }
+
+    /// Checks that exactly the members that have earned a vote, and have not left, count towards n.
+    pub(crate) fn judge_voters(&mut self) {
+        let plan = &self.membership_plan;
+        let register = &plan.register;
+        let earned = register.members().filter(|(_, member)| {
+            member.status.has_joined() && plan.earned.contains(&member.number)
+        });
+        let earned = BTreeSet::from_iter(earned.map(|(id, _)| *id));
+
+        let voters = register.majority().members;
+        let listed = register.listed();
+        let listed = listed.iter().map(|listed| MemberId::of(&listed.identity));
+        let consenters = register
+            .consenters()
+            .filter(|(_, member)| member.status.has_joined());
+        let consenters = consenters.map(|(id, _)| *id);
+        let candidates = register.footing().members.into_keys();
+        let counted = BTreeSet::from_iter(listed.chain(consenters).chain(candidates));
+
+        let what = if voters != earned.len() {
+            format!(
+                "ballots count {voters} members, but {} have earned a vote",
+                earned.len()
+            )
+        } else if let Some(id) = counted.difference(&earned).next() {
+            format!("{id} counts for a view or an upgrade, but has not earned a vote")
+        } else {
+            return;
+        };
+        self.breaks("voters", what);
     }
 
     fn judge_opening(

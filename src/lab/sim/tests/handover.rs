@@ -120,6 +120,39 @@ fn a_member_that_lost_the_secret_of_its_seat_is_found() {
 }
 
 #[test]
+fn two_newcomers_that_never_start_block_no_ballot_and_a_wrong_count_is_found() {
+    use crate::actors::membership_plan::{Act, draw};
+    let options = (0..).map(|seed| Options {
+        membership: Some(1),
+        members: 4,
+        format: Some(7),
+        ..world(seed, "none")
+    });
+    let mut options = options.filter(|options| draw(options).1 >= 2);
+    let mut world = World::new(&options.next().expect("some seed has two machines"));
+    world.membership_plan.left = 0;
+    world.membership_plan.idle = bit(4) | bit(5);
+    world.begin();
+
+    // If they counted, the last ballot would need five of six.
+    for act in [Act::Join(4, false), Act::Join(5, false), Act::Exclude(5)] {
+        world.membership_plan.begin(act.clone(), world.now);
+        for _ in 0..90 {
+            if !world.membership_plan.open.is_empty() {
+                world.run_for(1_000_000);
+            }
+        }
+        assert!(world.membership_plan.open.is_empty(), "{act:?}");
+        assert_eq!(world.membership_plan.register.majority().members, 4);
+    }
+    assert_eq!(broken(&world), [""; 0]);
+
+    world.membership_plan.earned.remove(&0);
+    world.judge_voters();
+    assert_eq!(broken(&world), ["voters"]);
+}
+
+#[test]
 fn no_act_begins_that_could_leave_a_committee_with_too_many_suspects() {
     use crate::actors::membership_plan::Act;
     let world = World::new(&Options {

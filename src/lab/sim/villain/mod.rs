@@ -24,6 +24,7 @@ mod noise;
 mod perjurer;
 mod schemer;
 pub(super) mod sync_liars;
+mod time_liar;
 mod toolbox;
 mod twin;
 mod votes;
@@ -147,8 +148,19 @@ const APPLICATION_KINDS: &[Kind] = &[
     (VillainKind::LIAR.0, |_| Box::new(Unchanged)),
 ];
 
+/// The Byzantine strategy that lies about its clock, which matters only with unanimous decisions.
+const TIME_LIAR: Kind = ("time-liar", |rng| {
+    cloak(rng, |_| time_liar::TimeLiar::default())
+});
+/// The probability, in thousandths, that it replaces the strategy of a Byzantine member.
+const TIME_LIAR_PER_MILLE: u64 = 50;
+
 fn every_kind() -> impl Iterator<Item = &'static Kind> {
-    KINDS.iter().chain(VIEW_KINDS).chain(APPLICATION_KINDS)
+    KINDS
+        .iter()
+        .chain(VIEW_KINDS)
+        .chain(APPLICATION_KINDS)
+        .chain([&TIME_LIAR])
 }
 
 /// A strategy that passes on all outputs of its replica unchanged. It is used when the member's
@@ -245,6 +257,13 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
             if rng.per_mille(VIEW_KINDS_PER_MILLE) {
                 *kind = VillainKind(VIEW_KINDS[rng.index(VIEW_KINDS.len())].0);
             }
+        }
+    }
+
+    let mut rng = Rng::new(options.seed, 27);
+    for kind in drawn.values_mut() {
+        if options.villain.is_none() && rng.per_mille(TIME_LIAR_PER_MILLE) {
+            *kind = VillainKind(TIME_LIAR.0);
         }
     }
     drawn

@@ -62,6 +62,17 @@ fn no_villain_breaks_a_rule_or_stops_the_others() {
 }
 
 #[test]
+fn false_time_limits_neither_fork_nor_stop_a_ledger_whose_clocks_jump() {
+    for seed in 0..consortium_testing::tiered(2, 8) {
+        assert_clean(&Options {
+            format: Some(7),
+            faults: "jump,drift,crash".parse().expect("known faults"),
+            ..options(seed, "time-liar")
+        });
+    }
+}
+
+#[test]
 fn no_villain_breaks_a_rule_where_everything_else_fails_too() {
     for (index, kind) in VillainKind::all().enumerate() {
         let report = run(&Options {

@@ -81,6 +81,11 @@ impl Land {
         Self::with(founders, Clients::Open, 4)
     }
 
+    /// A ledger of format 7 on which only named keys may submit.
+    pub(super) fn seventh(founders: u16) -> Self {
+        Self::with(founders, Clients::Listed(vec![Clients::MEMBERS]), 7)
+    }
+
     /// Applies a block with the time `time_us` and one operation, in the same steps as the ledger.
     pub(super) fn block(&mut self, time_us: u64, signer: &SecretKey, bytes: &[u8]) -> Outcome {
         self.height = self.height.next();

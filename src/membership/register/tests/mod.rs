@@ -11,6 +11,7 @@ mod invitations;
 mod land;
 mod misuse;
 mod names;
+mod partners;
 mod requests;
 mod sequences;
 mod unanimity;
