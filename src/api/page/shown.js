@@ -166,6 +166,7 @@ export function summary(operation) {
     // The members' JSON calls these operations malformed, so only their bytes tell them apart.
     if (/^0022/.test(operation.bytes)) return "ledger: invite";
     if (/^0023/.test(operation.bytes)) return "ledger: limit client";
+    if (/^0024/.test(operation.bytes)) return "ledger: partner";
     const about = operation.moved ? summary(operation.moved) : words(operation.name ?? "");
     return [
       "ledger: ",
