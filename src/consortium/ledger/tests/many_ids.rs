@@ -6,6 +6,7 @@ use consortium_blocks::Feature;
 
 use super::ids::Run;
 use super::ids_of_names::{NEW, NEWEST, OLD};
+use super::own::secret;
 use super::signers::through_a_snapshot;
 use super::*;
 
