@@ -169,6 +169,17 @@ fn add_total(figure: &mut Figure, declared: &SpaceTotal) -> Result<(), String> {
             declared.name
         ));
     }
+
+    // Otherwise a formula would add up unrelated cells, for example if `per` has another order.
+    for (known, own) in figure.choices.iter().zip(&declared.choices) {
+        let is_listed = !known.is_empty() && !own.is_empty();
+        if is_listed && !own.iter().any(|choice| known.contains(choice)) {
+            return Err(format!(
+                "{} has no cell in common with the totals before it: compare their per",
+                declared.name
+            ));
+        }
+    }
     Ok(())
 }
 

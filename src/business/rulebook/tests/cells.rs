@@ -28,6 +28,7 @@ owner = "a"
 mode = "once"
 fields.account = { refers_to = "accounts" }
 fields.day = "date"
+fields.state = { one_of = ["issued", "paid"], default = "issued" }
 fields.eur = { type = "integer", computed = 'account.received["eur"].upToMonth(day)' }
 
 [case_state]
@@ -132,6 +133,9 @@ fn a_total_or_a_reading_that_would_have_no_cell_is_refused() {
     let nested = format!("{}k{}", "sent[".repeat(5), "]".repeat(5));
     let action = "actions.go = { by = ['a'], when = 'to.pieces > 0', sets.day = '2027-01-01' }\n\
                   rules.open =";
+    let unrelated = "totals.late = { count = 'ends', per = ['state'] }\n\
+                     totals.mixed = 'sent + late'\n\
+                     totals.pieces";
     for (old, new, expected) in [
         ("sent[k]", "sent", "as sent[kind]"),
         ("sent[k]", "sent[k][k]", "as sent[kind]"),
@@ -145,6 +149,7 @@ fn a_total_or_a_reading_that_would_have_no_cell_is_refused() {
         ("moves.lines.quantity", "moves.day.quantity", "no lines"),
         ("\"date\"", "{ type = 'date', optional = true }", "optional"),
         ("\"date\"", "{ type = 'date', readers = ['a'] }", "private"),
+        ("totals.pieces", unrelated, "no cell in common"),
         ("rules.open =", action, "an action cannot"),
     ] {
         let error = Rulebook::parse(&POOL.replacen(old, new, 1)).unwrap_err();
