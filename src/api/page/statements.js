@@ -73,6 +73,17 @@ function when(moment, certified) {
   return say`at ${named(moment ?? { height: certified.height })}`;
 }
 
+/**
+ * States the figures that the offline verifier has computed from a file.
+ * @param {{key: Uint8Array, at: Moment, month: string}} about @param {Certified} certified
+ */
+export function hadTotals({ key, at, month }, certified) {
+  const dated = month && `, counting the records that are dated up to the end of ${month}`;
+  const fact = say`${key} had these totals ${when(at, certified)}${dated}.`;
+  if (!at || !isBeyond(at, certified)) return fact;
+  return say`${fact} It shows nothing about ${named(at)}, which is after its block.`;
+}
+
 /** Says who wrote a version and when. @param {Version} it */
 export function wrote(it, key = it.key) {
   const what = `${it.value ? "wrote" : "deleted the value in"} version ${show.number(it.version)}`;

@@ -12,10 +12,11 @@ import { ProofError } from "../../../clients/javascript/errors.js";
 import { clipped } from "../../api/page/grid.js";
 import { PAGES } from "../../../clients/javascript/pages-file.js";
 import * as show from "../../api/page/shown.js";
-import { statementOf } from "../../api/page/statements.js";
+import { hadTotals, statementOf } from "../../api/page/statements.js";
 import { verdictOfFile } from "../../api/page/trust.js";
 import { size } from "../../api/page/units.js";
 import { folded } from "../../api/page/values.js";
+import { figuresIn } from "./figures.js";
 import { RECORD, RULEBOOK, UndecidedError, verifyRecordFile } from "./record-file.js";
 import { statementOfRecord } from "./record.js";
 
@@ -24,6 +25,7 @@ import { statementOfRecord } from "./record.js";
 /** @import { ProvedPages } from "../../../clients/javascript/pages-file.js" */
 /** @import { Verifier } from "../../../clients/javascript/proofs.js" */
 /** @import { ProvedRecord } from "./record-file.js" */
+/** @import { Statement } from "../../api/page/statements.js" */
 /** @import { Outcome } from "./main.js" */
 /** @typedef {ReturnType<Verifier["check"]> | ProvedPages | ProvedRecord} AnyProved */
 /** @typedef {{proved: AnyProved, application: string}} CheckedProof */
@@ -36,6 +38,9 @@ const BEGINNING = /^\s*\{\s*"(proof|attachment)"\s*:/;
 const KIND = /^ {2}"proof": "(consortium [a-z]+ \d+)",$/m;
 const SIMPLE_KINDS = ["transaction", "state", "disclosure"].map((kind) => `consortium ${kind} 1`);
 const REASON_CHARACTERS = 300;
+
+const parseToml = (/** @type {string} */ toml) => parse(toml, { integersAsBigInt: true });
+const TOOLS = { parseToml, zones };
 
 const command = (option = "--proof") =>
   el("code", {}, `consortium verify --genesis genesis.json ${option} FILE`);
@@ -66,11 +71,12 @@ export async function checkProof(file, verifier) {
   }
 
   const { genesis } = verifier;
+  const ofTotals = proved.kind === "pages" ? statementOfTotals(proved) : null;
   const [sentence, ...details] =
-    proved.kind === "record" ? statementOfRecord(proved) : statementOf(proved, genesis);
+    ofTotals ?? (proved.kind === "record" ? statementOfRecord(proved) : statementOf(proved, genesis));
   const content = [
     verdictOfFile(/** @type {Member} */ ({ genesis }), proved, sentence),
-    rulebookWarning(proved),
+    !ofTotals && rulebookWarning(proved),
     ...details,
     ...furtherValues(proved),
     ...reservations(proved, verifier),
@@ -93,11 +99,24 @@ function verify(verifier, text, hasAttachment) {
   if (!kind || SIMPLE_KINDS.includes(kind)) return verifier.check(text);
   if (hasAttachment) throw new UndecidedError(`it is a '${kind}' with an attachment`);
   if (kind === PAGES) return verifier.pages(text);
-  if (kind === RECORD) {
-    const parseToml = (/** @type {string} */ toml) => parse(toml, { integersAsBigInt: true });
-    return verifyRecordFile(verifier, text, { parseToml, zones });
-  }
+  if (kind === RECORD) return verifyRecordFile(verifier, text, TOOLS);
   throw new UndecidedError(`it does not know the kind '${kind}', which may be of a later release`);
+}
+
+/** Returns null unless the file proves totals. @param {ProvedPages} proved @returns {Statement | null} */
+function statementOfTotals({ answers, certified }) {
+  const proved = figuresIn(answers, TOOLS);
+  if (!proved) return null;
+
+  const { figures, at } = proved;
+  const rows = figures.map(({ name, value }) => [show.words(name), value ?? "not proved"]);
+  return [
+    hadTotals(proved, certified),
+    table(["Total", "Value"], rows),
+    figures.some(({ value }) => value === null) &&
+      remark("A total is not proved if it is private, or if the members were still counting it."),
+    at && remark("A record that a ballot has removed is not counted."),
+  ];
 }
 
 /** @param {unknown} error */

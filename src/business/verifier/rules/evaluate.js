@@ -40,6 +40,20 @@ const RECORD_BYTES_PER_STEP = 8;
  * @param {Node} rule @param {Write} write @param {string} zone
  */
 export function decide(rule, write, zone) {
+  try {
+    return truth(valueOf(rule, write, zone));
+  } catch (error) {
+    if (error instanceof Failure) return false;
+    if (error instanceof Unknown) return null;
+    throw error;
+  }
+}
+
+/**
+ * Returns the value of `expression`, or throws `Failure` or `Unknown`.
+ * @param {Node} expression @param {Write} write @param {string} zone
+ */
+export function valueOf(expression, write, zone) {
   let steps = 0;
 
   /** @param {number} count */
@@ -129,13 +143,7 @@ export function decide(rule, write, zone) {
     return write.signers.length > 0 ? [...new Set(write.signers)].sort(byBytes) : unknown();
   }
 
-  try {
-    return truth(evaluate(rule, new Map()));
-  } catch (error) {
-    if (error instanceof Failure) return false;
-    if (error instanceof Unknown) return null;
-    throw error;
-  }
+  return evaluate(expression, new Map());
 }
 
 /** Adds the arguments that `date` and `round` imply. @param {Node} node @param {string} zone */

@@ -42,6 +42,9 @@ export function expand(source, space, { isFormula = false, of } = {}) {
    */
   function follow(place, words, op, via = []) {
     const [word, ...rest] = words;
+    const formula = place.space.formulas.get(word);
+    if (formula) return select(parse(formula, (own) => follow(place, own, op, via)), rest);
+
     const value = declaredIn(place.space, word);
     if (!value && word === "written" && via.length > 0) {
       return select(call(word, keyOf(place.space, place.name)), rest);
@@ -64,7 +67,8 @@ export function expand(source, space, { isFormula = false, of } = {}) {
     const group = space.groups.get(first);
     if (group) return select(parse(JSON.stringify([...new Set(group)].sort(byBytes))), rest);
     if (isFormula || !BUILT_IN.test(first)) {
-      return declaredIn(space, first) ? follow(start, words, "after") : call("unsupported");
+      const isDeclared = declaredIn(space, first) || space.formulas.has(first);
+      return isDeclared ? follow(start, words, "after") : call("unsupported");
     }
     if (first === "new") return follow(start, rest, "after");
     if (first === "old") return follow({ ...start, record: parse("old") }, rest, "get");

@@ -30,6 +30,10 @@ import { byBytes } from "./values.js";
  * @property {Field} reference
  * @property {Field} [summed] A count has none.
  * @property {[string, string]} [condition] A field, and the value that it must have.
+ * @property {Field} [tested] The field of that condition.
+ * @property {Field} [lines] The field whose lines are added up.
+ * @property {Field[]} per The fields whose values choose a cell.
+ * @property {Field} [month] The date that divides each cell further.
  * @property {Field[]} inputs
  */
 /**
@@ -39,6 +43,7 @@ import { byBytes } from "./values.js";
  * @property {Uint8Array} prefix
  * @property {Field[]} fields
  * @property {Total[]} totals
+ * @property {Map<string, string>} formulas The text of each formula over those totals.
  * @property {string[]} writers Those that are not fields.
  * @property {Groups} groups Those of the whole file.
  * @property {boolean} isOnce
@@ -76,7 +81,8 @@ export function readRulebook(file, zones) {
   const tables = [file, pinned];
   for (const space of spaces) {
     if (hasShortNames) followReferences(space);
-    tables.push(space.settings, ...Object.values(space.settings.totals ?? {}));
+    const totals = Object.values(space.settings.totals ?? {});
+    tables.push(space.settings, ...totals.filter((total) => typeof total !== "string"));
     for (const field of space.fields) {
       for (const each of [field, ...field.columns]) {
         each.target = find(spaces, each.settings.refers_to);
@@ -86,8 +92,11 @@ export function readRulebook(file, zones) {
   }
 
   for (const space of spaces) {
-    const declared = Object.entries(space.settings.totals ?? {});
-    space.totals = declared.map((total) => readTotal(total, space, spaces));
+    for (const [name, total] of Object.entries(space.settings.totals ?? {})) {
+      const formula = typeof total === "string" ? total : total.computed;
+      if (formula) space.formulas.set(name, formula);
+      else space.totals.push(readTotal([name, total], space, spaces));
+    }
   }
   const nullable = pinned.absent_is_null ? optionalNames(spaces) : [];
   for (const space of spaces) readFormulas(space, nullable);
@@ -135,7 +144,8 @@ function readSpace([name, settings], groups) {
   const isOnce = settings.mode === "once";
   const hasFixed = fields.some((field) => field.settings.fixed && !field.isInKey);
   const isDeletable = !isOnce && (settings.deletable ?? !(settings.totals || hasFixed));
-  return { name, settings, prefix, fields, totals: [], writers, groups, isOnce, isDeletable };
+  const derived = { totals: [], formulas: new Map() };
+  return { name, settings, prefix, fields, ...derived, writers, groups, isOnce, isDeletable };
 }
 
 /** @param {Record<string, any>} declared @returns {Field[]} */
@@ -175,12 +185,19 @@ function readTotal([name, { sum, count, by, where = {}, per = [] }], space, spac
   const references = fields.filter(({ target }) => target === space);
   const reference = find(references, by?.split(".").at(-1)) ?? references[0];
   const [condition] = Object.entries(where);
-  const summed = find(fields, path.at(-1));
+  const named = (/** @type {string} */ word) => {
+    const [first, column] = word.split(".");
+    return /** @type {Field} */ (column ? find(lines?.columns ?? [], column) : find(fields, first));
+  };
+  const summed = path.length > 0 ? named(path.join(".")) : undefined;
+  const tested = condition && named(condition[0]);
 
-  const chosen = per.map((/** @type {string} */ entry) => entry.replace(/^month\((.*)\)$/, "$1"));
-  const names = [reference.name, path[0], condition?.[0], ...chosen];
-  const inputs = source.fields.filter((field) => names.includes(field.name));
-  return { name, readers: [], source, reference, summed, condition, inputs };
+  const [, date] = /^month\((.*)\)$/.exec(per.at(-1) ?? "") ?? [];
+  const month = date ? named(date) : undefined;
+  const cells = { lines, per: (date ? per.slice(0, -1) : per).map(named), month };
+  const used = [reference, lines, summed, tested, ...cells.per, month];
+  const inputs = source.fields.filter((field) => used.includes(field));
+  return { name, readers: [], source, reference, summed, condition, tested, ...cells, inputs };
 }
 
 /** Returns the names of all optional fields, also in lines. @param {Space[]} spaces */
