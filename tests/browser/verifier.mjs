@@ -46,6 +46,22 @@ scan = { type = "document", readers = ["seller"], erasable = true }
 
 [spaces.invoices.totals]
 discounted.sum = "discounts.amount"
+rest = "total - discounted"
+
+[spaces.accounts]
+owner = "alice"
+fields.opening = "integer"
+totals.sent = { sum = "moves.lines.quantity", per = ["kind", "month(day)"] }
+totals.balance = "opening - sent"
+totals.fees = { sum = "moves.fee", where.status = "due" }
+
+[spaces.moves]
+owner = "alice"
+fields.account.refers_to = "accounts"
+fields.day = "date"
+fields.status = { one_of = ["due", "paid"], default = "due" }
+fields.fee = { type = "decimal", places = 2 }
+fields.lines.lines = { kind = { one_of = ["eur", "crate"] }, quantity = "integer" }
 
 [spaces.discounts]
 owner = "alice"
@@ -219,6 +235,34 @@ test("each kind of proof is shown, and users' text stays text", async () => {
   await assert.rejects(run("submit --proof rejected.proof --as bob del people/1"), /denied/);
   await assertProof("rejected.proof", /Rejected: this transaction changed nothing/);
   assert.deepEqual(await browser.texts("#proof .good"), []);
+});
+
+test("the page computes the totals in a proof as the program does", async () => {
+  await run("submit --as alice put accounts/A", '{"opening":10}');
+  for (const [index, day] of ["2026-12-31", "2027-01-31", "2027-02-01"].entries()) {
+    const move = { account: "A", day, fee: 0.5, lines: [{ kind: "eur", quantity: 2 ** index }] };
+    await run(`submit --as alice put moves/${index}`, JSON.stringify(move));
+  }
+  const { height } = JSON.parse(await run("get moves/2 -o json"));
+  await run("submit --as alice del moves/0");
+
+  const cases = [
+    ["accounts/A", /balance\.eur 4\s.*fees 1\.00/s],
+    ["accounts/A --month 2027-01", /up to the end of 2027-01.*balance\.eur 8\s/s],
+    [`accounts/A --at ${height}`, /balance\.eur 3\s.*fees 1\.50/s],
+    [`accounts/A --at ${height} --month 2027-01`, /balance\.eur 7\s/],
+    ["invoices/1 --partial", /discounted not proved\s+rest not proved/],
+  ];
+  for (const [index, [line, pattern]] of cases.entries()) {
+    const name = `totals-${index}.proof`;
+    const { totals } = JSON.parse(await run(`get ${line} --totals -o json --proof ${name}`));
+    const shown = (await choose("proof", name)).replaceAll("\t", " ");
+    assert.match(shown, pattern, line);
+    for (const [figure, value] of Object.entries(totals)) {
+      assert.ok(shown.includes(`${figure} ${value ?? "not proved"}`), `${line}: ${shown}`);
+    }
+  }
+  await browser.picture("verifier-totals");
 });
 
 test("a proof says nothing about a time after its block", async () => {

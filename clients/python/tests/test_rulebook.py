@@ -85,6 +85,8 @@ class Rulebook(Ledger):
         self.assertEqual(written.keys, [b"invoices/A7/1"])
         self.assertEqual(alice.read("invoices/A7/1").json()["gross"], 841.19)
         self.assertEqual(alice.totals("orders/A7"), {"invoiced": 700.99})
+        self.assertEqual(alice.list_totals("orders/A7"), {b"orders/A7": {"invoiced": 700.99}})
+        self.assertEqual(alice.totals("orders/A7", month="2027-01"), {})
         with self.assertRaisesRegex(Error, "within"):
             alice.write_json("invoices/", {"order": "A7", "net": 300})
 

@@ -9,7 +9,7 @@ edition = 2
 owner = "bob"
 fields.percent = { type = "integer", default = 5 }
 fields.sum = { type = "integer", readers = ["bob"] }
-totals = { certified = { sum = "certificates.gross" } }
+totals = { certified = { sum = "certificates.gross" }, remaining = "sum - certified" }
 rules = { "no more is certified than was ordered" = 'certified <= sum' }
 
 [spaces.certificates]
@@ -50,6 +50,8 @@ fn requests_get_their_figures_and_keys_in_order() {
     assert_eq!(keys, "certificates/A/1\ncertificates/A/2");
     let figures = "SELECT string_agg(retention::text, ' ' ORDER BY key) FROM ledger.certificates";
     rig.shows(figures, "38.89 6.00");
+    let totals = "SELECT key, certified, remaining FROM ledger.orders_totals WHERE remaining > 0";
+    rig.shows(totals, "orders/A|897.77|102.23");
 
     let message = rig.local("SELECT message FROM ledger.outbox WHERE id = 'd'");
     assert!(message.contains("retention"), "{message}");

@@ -8,6 +8,7 @@ mod closed_totals;
 mod closing;
 mod computed;
 mod events;
+mod figures;
 mod mail;
 mod once;
 mod partners;

@@ -6,6 +6,7 @@ mod checks;
 mod companies;
 mod derived;
 mod editions;
+mod figures;
 mod files;
 mod finished;
 mod large_sets;

@@ -65,7 +65,7 @@ fields.payee = { type = 'member', fixed = true }
 fields.percent = { type = 'decimal', places = 1, fixed = true }
 fields.limit = { type = 'decimal', places = 2, fixed = true }
 fields.budget = { type = 'decimal', places = 2, readers = ['payer', 'payee'] }
-rules.'the bills stay within the order' = 'billed <= limit'
+rules.'the bills stay within the order' = 'left >= 0'
 rules.'the costs stay within the order' = 'costs <= budget'
 actions.bill = { by = ['payer', 'payee'], when = 'billed < 50', creates = 'bills', \
     asks = ['gross', 'cost'] }
@@ -73,6 +73,8 @@ actions.extra = { by = ['payer', 'payee'], creates = 'bills', asks = ['gross', '
 totals.fees = { sum = 'fees.amount' }
 totals.billed = { sum = 'bills.net', where = { status = 'due' } }
 totals.costs = { sum = 'bills.cost', where = { status = 'due' } }
+totals.left = 'limit - billed'
+totals.margin = 'billed - costs'
 ";
 pub(super) const COUNT: &str = "totals.due = { count = 'bills', where = { status = 'due' } }\n";
 
@@ -94,6 +96,8 @@ pub(crate) struct Bills {
     pub(crate) frozen: Vec<String>,
     /// Whether a vote has removed data, so that a cost may be lost.
     pub(crate) may_lack_costs: bool,
+    /// The height of the last audit, with the public figures of the order in hundredths.
+    pub(crate) past_figures: Option<(u64, BTreeMap<String, i64>)>,
     /// The agreements that no acceptance has failed for, oldest first.
     pub(crate) proposed: Vec<ProposedBill>,
 }
@@ -254,6 +258,12 @@ impl Bills {
 
     /// Returns the total with this `name` in hundredths.
     fn recount(&self, name: &str) -> i64 {
+        if name == "left" {
+            return LIMIT_CENTS - self.recount("billed");
+        }
+        if name == "margin" {
+            return self.recount("billed") - self.recount("costs");
+        }
         if name == "fees" {
             let fees = self.stored_under(FEES);
             return fees.filter_map(|(_, fee)| cents(fee.get("amount"))).sum();
@@ -266,6 +276,28 @@ impl Bills {
             _ => 100,
         });
         amounts.sum()
+    }
+
+    /// Returns the public figures of the order in hundredths, or those up to the end of `month`.
+    pub(crate) fn public_figures(
+        &self,
+        has_cells: bool,
+        month: Option<&str>,
+    ) -> BTreeMap<String, i64> {
+        let mut figures = BTreeMap::new();
+        if month.is_none() {
+            figures
+                .extend(["fees", "billed", "left"].map(|name| (name.into(), self.recount(name))));
+        }
+        if has_cells {
+            for kind in ["work", "travel"] {
+                let fees = self.stored_under(FEES).map(|(_, fee)| fee);
+                let hours = super::cells::hours(fees, kind, month);
+                figures.insert(format!("hours.{kind}"), 100 * hours);
+                figures.insert(format!("hours_left.{kind}"), LIMIT_CENTS - 200 * hours);
+            }
+        }
+        figures
     }
 
     /// Returns whether new bills with these gross `amounts` stay within both limits together.

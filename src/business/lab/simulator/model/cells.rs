@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 
 use super::Object;
 
-/// The total of the flag `cells`, which belongs to the space `orders`.
-pub(super) const TOTAL: &str =
-    "totals.hours = { sum = 'fees.lines.hours', per = ['kind', 'month(day)'] }\n";
+/// The figures of the flag `cells`, which belong to the space `orders`.
+pub(super) const TOTAL: &str = "\
+totals.hours = { sum = 'fees.lines.hours', per = ['kind', 'month(day)'] }
+totals.hours_left = 'limit - 2 * hours'
+";
 /// The character before the kind in the key of a cell.
 pub(crate) const SEPARATOR: char = '\u{1f}';
 
@@ -32,6 +34,27 @@ pub(crate) fn fee(count: u8, number: usize) -> Value {
         "day": DAYS[number % DAYS.len()],
         "lines": lines[..=number % lines.len()],
     })
+}
+
+/// Returns the hours of this `kind` in `fees`, or only in those up to the end of `month`.
+pub(super) fn hours<'a>(
+    fees: impl Iterator<Item = &'a Object>,
+    kind: &str,
+    month: Option<&str>,
+) -> i64 {
+    let mut sum = 0;
+    for fee in fees {
+        let (Some(Value::String(day)), Some(Value::Array(lines))) =
+            (fee.get("day"), fee.get("lines"))
+        else {
+            continue;
+        };
+        if month.is_none_or(|month| day[..month.len()] <= *month) {
+            let own = lines.iter().filter(|line| line["kind"] == kind);
+            sum += own.filter_map(|line| line["hours"].as_i64()).sum::<i64>();
+        }
+    }
+    sum
 }
 
 /// Returns the entries that the members must have for `fees`, by their keys after the total's id.

@@ -277,6 +277,7 @@ impl World {
         if matches!(company, Company::Alice | Company::Bob) && self.has_order().await? {
             expected = self.model.bills.tasks();
             self.check_sums(company).await?;
+            self.check_figures_at_desk(company).await?;
         }
 
         let patience = Patience::new(CATCH_UP_TIME, POLL_PAUSE);
@@ -309,7 +310,7 @@ impl World {
             return Ok(());
         }
 
-        self.observer.make_block().await?;
+        let height = self.observer.make_block().await?;
         let mut stored = BTreeMap::new();
         for prefix in [BILLS, FEES] {
             let mut listing = self.observer.stored.list(prefix).await?;
@@ -324,14 +325,11 @@ impl World {
         self.check_cells().await?;
 
         if self.has_order().await? {
-            // A vote can remove a private cost without its bill, and a new key may lack its secret.
-            let disturbances = [Fact::DataRemoved, Fact::IdentityReplaced];
-            let has_happened = |fact| self.model.has_happened(ORDER, fact);
-            let may_be_unreadable = disturbances.into_iter().any(has_happened);
+            let may_be_unreadable = self.may_lack_costs();
 
             let mut totals = self.observer.readers[&Company::Bob].totals(ORDER).await?;
             totals.retain(|(name, _)| !name.starts_with("hours"));
-            if totals.len() != 3 + usize::from(self.model.rulebook.has_counts) {
+            if totals.len() != 5 + usize::from(self.model.rulebook.has_counts) {
                 faults.push(format!("the order has the totals {totals:?}"));
             }
 
@@ -339,10 +337,13 @@ impl World {
             let recounted = self.new_reader(Company::Bob)?.totals(ORDER).await?;
             totals.extend(recounted.into_iter().filter(|(name, _)| name == "costs"));
             for (name, figure) in totals {
-                if figure.is_some() || name != "costs" || !may_be_unreadable {
+                // The order has no values while its rule about the costs cannot be checked.
+                let needs_costs = ["costs", "margin", "left"].contains(&name.as_str());
+                if figure.is_some() || !needs_costs || !may_be_unreadable {
                     faults.extend(self.model.bills.judge_total(&name, figure.as_deref()));
                 }
             }
+            Box::pin(self.check_figures(height)).await?;
         }
 
         for fault in faults {
@@ -367,6 +368,13 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// A vote can remove a private cost without its bill, and a new key may lack its secret.
+    pub(super) fn may_lack_costs(&self) -> bool {
+        let disturbances = [Fact::DataRemoved, Fact::IdentityReplaced];
+        let has_happened = |fact| self.model.has_happened(ORDER, fact);
+        disturbances.into_iter().any(has_happened)
     }
 
     async fn has_order(&self) -> Result<bool> {

@@ -12,6 +12,7 @@ mod closing;
 mod copies;
 mod desk;
 mod disclosure;
+mod figures;
 mod hidden_fields;
 mod invoices;
 mod ledger;
