@@ -453,6 +453,27 @@ impl Register {
         }
     }
 
+    /// Like [`Register::shares_names_with`], but also requires the same limits of clients and the
+    /// same members, of which the same ones are only invited.
+    pub fn has_same_signers(&self, other: &Self) -> bool {
+        let entry = |member: &Member| {
+            (
+                member.identity,
+                member.number,
+                member.status == Status::Invited,
+            )
+        };
+        let limits =
+            [self, other].map(|register| register.times_and_limits().map(|stored| &stored.limits));
+        self.shares_names_with(other)
+            && limits[0] == limits[1]
+            && self
+                .members
+                .values()
+                .map(entry)
+                .eq(other.members.values().map(entry))
+    }
+
     /// Corrects the positions at which names began and ended in the block at `height`, after the
     /// transactions at the ascending `indices` were postponed. A postponed transaction has no
     /// index, so the later ones move down.

@@ -153,7 +153,11 @@ impl State {
             .as_ref()
             .is_some_and(|known| Arc::ptr_eq(known, &register));
         if !is_same_register {
-            self.roster = Roster::of(height, &register);
+            // A view change replaces the register, but need not visit thousands of names.
+            let known = self.register.as_ref();
+            if !known.is_some_and(|known| known.has_same_signers(&register)) {
+                self.roster = Roster::of(height, &register);
+            }
             self.applied = None;
             self.register = Some(Arc::clone(&register));
         }

@@ -154,7 +154,7 @@ fn a_partner_has_a_name_and_clients_but_no_vote_and_no_part_in_a_view() {
         0
     );
     land.reconfigure();
-    assert!(land.register.shares_names_with(&before));
+    assert!(land.register.has_same_signers(&before));
     assert_eq!(names_visited_in_thread(), visited);
 }
 
