@@ -75,7 +75,7 @@ impl Step<'_, '_> {
         prefix: &[u8],
         consent: Option<Digest>,
     ) -> Result<Bytes, Outcome> {
-        let company = self.answering_company(prefix);
+        let company = self.consenting_company(prefix);
         if company.is_none() && (consent.is_some() || self.check_owns_around(prefix).is_err()) {
             let why = "only a company's identity key, a key that reads its private fields, or the \
                        space's owner can advance a closing";
@@ -105,7 +105,7 @@ impl Step<'_, '_> {
             return Err(refused(Code::NeedsVote, why));
         }
 
-        let company = self.answering_company(&request.prefix);
+        let company = self.consenting_company(&request.prefix);
         let mut parties = request.awaited.iter().chain(&request.agreed);
         if !parties.any(|party| Some(party) == company.as_ref()) {
             self.check_owns_around(&request.prefix)?;
@@ -219,7 +219,7 @@ impl Step<'_, '_> {
     }
 
     /// Returns the company for which the signer can consent to the closing of `prefix`, or decline.
-    fn answering_company(&self, prefix: &[u8]) -> Option<String> {
+    fn consenting_company(&self, prefix: &[u8]) -> Option<String> {
         let company = self.signer.member().filter(|name| self.is_asked(name))?;
         let is_trusted = if let Signer::Client { name, .. } = self.signer {
             self.is_declared(&Who::Client(company.to_owned(), name.to_string()))
