@@ -70,7 +70,8 @@ test("the client fills in computed fields and keys, and reads totals", async (t)
     ${example}`,
     ...ledger.apis,
   );
-  assert.equal(shown, "invoices/A7/1 841.19\n{ invoiced: 700.99, owed: 841.19, remaining: 299.01 }\n");
+  const totals = "{ invoiced: 700.99, owed: 841.19, remaining: 299.01 }";
+  assert.equal(shown, `invoices/A7/1 841.19\n${totals}\n`);
 
   const { keys } = await bob.writeJson("invoices/", { order: "A7", net: new JsonNumber("0.01") });
   assert.deepEqual(keys.map(text), ["invoices/A7/2"]);

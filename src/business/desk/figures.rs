@@ -31,7 +31,7 @@ use crate::spaces::Book;
 /// finished counting it, or that they serve its closed records again.
 const UNKNOWN_TIME: Duration = Duration::from_secs(10);
 
-/// The tallies that lists have asked for, by the name of their space and by whether they have months.
+/// The tallies that lists have asked for, by their space and by whether they have months.
 #[derive(Default)]
 pub(crate) struct KeptTallies(Mutex<BTreeMap<(String, bool), Kept>>);
 

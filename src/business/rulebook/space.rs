@@ -33,7 +33,7 @@ pub struct Space {
     pub description: Option<String>,
     /// The name for people, if the rulebook states one.
     pub label: Option<String>,
-    /// The fields and figures that a list shows. It is empty if the rulebook leaves that to the desk.
+    /// The fields and figures that a list shows, unless the rulebook leaves that to the desk.
     pub columns: Vec<String>,
     /// The fields and figures that a list adds up.
     pub sums: Vec<String>,

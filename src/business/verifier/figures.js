@@ -4,7 +4,7 @@
 // Invariants:
 // - A figure has a value only if the file has the whole answer for each of its inputs.
 
-import { bytes, text } from "../../../clients/javascript/bytes.js";
+import { text } from "../../../clients/javascript/bytes.js";
 import { fieldsOf } from "../../api/page/fields.js";
 import { RULEBOOK } from "./record-file.js";
 import { valueOf } from "./rules/evaluate.js";
@@ -58,13 +58,9 @@ export function figuresIn(answers, { parseToml, zones }) {
     const space = rulebook.spaces.find((own) => wholeKey.startsWith(prefixOf(own)));
     if (!space || !rulebook.isUnderstood) return null;
 
-    const fields = [...(fieldsOf(textAt(bytes(wholeKey))) ?? unknown())];
-    const values = new Map(fields.map(([name, { value }]) => [name, value]));
-    const record = new PartialRecord(values, null, 0);
+    const record = new PartialRecord(fieldsOf(textAt(key)) ?? unknown(), null, 0);
     const question = { answers, group: wholeKey.slice(prefixOf(space).length), at, month };
-    const cells = new Map(
-      space.totals.map((total) => [total, knownCells(total, question)]),
-    );
+    const cells = new Map(space.totals.map((total) => [total, knownCells(total, question)]));
     const names = Object.keys(space.settings.totals ?? {});
     const figures = names.flatMap((name) => figuresOf(name, { space, record, cells, month }));
     return { key, at, month, figures };
@@ -115,7 +111,7 @@ function listedCells(total) {
   return cells.length > COLUMNS_MAX ? [] : cells;
 }
 
-/** Any value but a plain word is quoted, so that two cells never have one name. @param {string} cell */
+/** Any value but a word is quoted, so that no two cells have one name. @param {string} cell */
 function suffixOf(cell) {
   const values = cell.split(SEPARATOR).slice(1);
   const isPlain = (/** @type {string} */ value) => /^[\p{Alphabetic}\p{N}_-]+$/u.test(value);

@@ -73,7 +73,8 @@ export async function checkProof(file, verifier) {
   const { genesis } = verifier;
   const ofTotals = proved.kind === "pages" ? statementOfTotals(proved) : null;
   const [sentence, ...details] =
-    ofTotals ?? (proved.kind === "record" ? statementOfRecord(proved) : statementOf(proved, genesis));
+    ofTotals ??
+    (proved.kind === "record" ? statementOfRecord(proved) : statementOf(proved, genesis));
   const content = [
     verdictOfFile(/** @type {Member} */ ({ genesis }), proved, sentence),
     !ofTotals && rulebookWarning(proved),
@@ -103,7 +104,7 @@ function verify(verifier, text, hasAttachment) {
   throw new UndecidedError(`it does not know the kind '${kind}', which may be of a later release`);
 }
 
-/** Returns null unless the file proves totals. @param {ProvedPages} proved @returns {Statement | null} */
+/** @param {ProvedPages} proved @returns {Statement | null} It is null for any other file. */
 function statementOfTotals({ answers, certified }) {
   const proved = figuresIn(answers, TOOLS);
   if (!proved) return null;

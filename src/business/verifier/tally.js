@@ -1,8 +1,8 @@
 // @ts-check
 // Finds the public sums and counts of one record in the answers of a proof file.
 //
-// The present ones are entries of the ledger, whose keys contain a digest of each total's definition
-// (docs/reference/records-state.md). Past ones are counted from the records as they were.
+// The present ones are entries of the ledger, whose keys contain a digest of each total's
+// definition (docs/reference/records-state.md). Past ones are counted from the records.
 
 import { bytes, hex, join, part, same, text } from "../../../clients/javascript/bytes.js";
 import { sha256 } from "../../../clients/javascript/hashes.js";
@@ -136,7 +136,7 @@ function recounted(total, { answers, group, at, month }) {
   return cells;
 }
 
-/** Returns null if the item adds to no cell of `group`. @param {Total} total @param {string} group */
+/** Returns null if the item is in no cell of `group`. @param {Total} total @param {string} group */
 function cellOf(total, /** @type {(field: Field) => any} */ valueOf, group) {
   const { reference, tested, condition, lines, per, month } = total;
   if (valueOf(reference) !== group || (tested && valueOf(tested) !== condition?.[1])) return null;

@@ -1,9 +1,9 @@
 //! Keeps the tasks of one action in step with the desk's copy, without any I/O.
 //!
 //! A table replaces a section when one of its rows changes. Comparing the replaced sections with
-//! their successors gives the changed rows, and those give the changed totals. Each record remembers
-//! the keys that its decision has read, so only the records that depend on a change are decided
-//! again.
+//! their successors gives the changed rows, and those give the changed totals. Each record
+//! remembers the keys that its decision has read, so only the records that depend on a change are
+//! decided again.
 //!
 //! Invariants:
 //! - The tasks equal those of a new scan of the same rows. Tested by

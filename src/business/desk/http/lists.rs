@@ -57,13 +57,14 @@ const LOCALE: Parameter = optional(
 );
 const TOTALS: Parameter = optional(
     "totals",
-    "`true` adds the rulebook's totals and formulas to the `fields` of each record. That is implied \
-     if another parameter names one, which it can do as with a field.",
+    "`true` adds the rulebook's totals and formulas to the `fields` of each record. That is \
+     implied if another parameter names one, which it can do as with a field.",
 )
 .of::<bool>();
 const MONTH: Parameter = optional(
     "month",
-    "A month such as `2027-12`. It adds the totals that are kept per month, as they are at its end.",
+    "A month such as `2027-12`. It adds the totals that are kept per month, as they are at its \
+     end.",
 );
 const COLUMN: Parameter = optional(
     "column",

@@ -57,7 +57,8 @@ function operatorsFor(field) {
 
 /** @param {Space} space @param {Filter} filter @param {() => void} remove */
 export function filterChip(space, { field, operator, value }, remove) {
-  const declared = [...space.fields, ...totalColumns(space), KEY].find(({ name }) => name === field);
+  const fields = [...space.fields, ...totalColumns(space), KEY];
+  const declared = fields.find(({ name }) => name === field);
   const typed = declared?.type === "boolean" ? value === "true" : value;
   const name = `Remove the filter on ${labelOf(declared ?? field)}`;
   return el(

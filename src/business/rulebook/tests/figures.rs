@@ -131,7 +131,12 @@ fn a_rule_sees_the_figure_that_a_reader_gets() {
         format!(
             "[[spaces.moves.cases.steps]]
             key = '{key}'
-            new = {{ from = 'A', to = 'B', day = '{day}', kind = 'eur', quantity = {quantity}, fee = 0.25 }}"
+            new.from = 'A'
+            new.to = 'B'
+            new.day = '{day}'
+            new.kind = 'eur'
+            new.quantity = {quantity}
+            new.fee = 0.25"
         )
     };
     let text = format!(
@@ -144,7 +149,9 @@ fn a_rule_sees_the_figure_that_a_reader_gets() {
         {}
         {}
         {}
-        expect.accounts.A = {{ 'available["eur"]' = 8, 'balance["eur"].upToMonth("2027-01")' = 7, due = 1.5 }}
+        expect.accounts.A.'available["eur"]' = 8
+        expect.accounts.A.'balance["eur"].upToMonth("2027-01")' = 7
+        expect.accounts.A.due = 1.5
         {}
         rejected = "covered""#,
         step("1", "2026-12-31", 1),

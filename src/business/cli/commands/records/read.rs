@@ -422,7 +422,8 @@ pub(crate) async fn totals(
         return Err(Failure::usage(
             ErrorName::Unsupported,
             "a list of totals takes none of --from, --limit and --proof",
-            "use a longer prefix, or prove one record with `consortium get KEY --totals --proof FILE`",
+            "use a longer prefix, or prove one record with `consortium get \
+             KEY --totals --proof FILE`",
         ));
     }
 

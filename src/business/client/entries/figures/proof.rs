@@ -75,8 +75,8 @@ fn recount(space: &Space, listings: &[ProvedAnswer]) -> Option<Tallies> {
 }
 
 impl ProvedTotals {
-    /// Computes the figures from the [verified answers](PagesFile::verify) of a file. Returns `None`
-    /// unless they are the whole answers to exactly the queries of [`Entries::prove_totals`].
+    /// Computes the figures from the [verified answers](PagesFile::verify) of a file. Returns
+    /// `None` unless they are the whole answers to the queries of [`Entries::prove_totals`].
     pub fn of(answers: &[ProvedAnswer]) -> Option<Self> {
         let [record, text, named_month, inputs @ ..] = answers else {
             return None;

@@ -1,8 +1,8 @@
-//! Keeps the views `ledger.SPACE_totals` and `ledger.SPACE_months`, with the figures of each record.
+//! Keeps the views `ledger.SPACE_totals` and `ledger.SPACE_months`, with each record's figures.
 //!
-//! The copies may lack closed records, so SQL does not add anything up. Each commit reads the figures
-//! that its events can have changed, as any other client would. If that fails, the views of the
-//! space refuse queries until a later commit has read them all.
+//! The copies may lack closed records, so SQL does not add anything up. Each commit reads the
+//! figures that its events can have changed, as any other client would. If that fails, the views of
+//! the space refuse queries until a later commit has read them all.
 //!
 //! Invariants:
 //! - A view that answers has every write that the copies have. Enforced by `FigureViews::run`.

@@ -1,4 +1,4 @@
--- The figures of the records whose spaces have totals. figures.rs creates the views of these tables.
+-- The figures of the records whose spaces have totals. figures.rs creates their views.
 
 -- `month` is the first day of a month for the figures at its end, or `infinity` for the whole ones.
 CREATE TABLE IF NOT EXISTS consortium.figures (
