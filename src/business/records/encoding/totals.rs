@@ -372,9 +372,12 @@ impl Total {
             },
             (2, 0, false) => Measure::Writes { reference: name()? },
             (3, 0, false) => Measure::Highest,
-            (5, 0, false) => Measure::References(Reference::read(cursor)?),
             (4, ..=PLACES_MAX, _) => {
                 let measure = Measure::Cells(Cells::read(cursor, places, has_condition)?);
+                return Ok(Self { source, measure });
+            }
+            (5, 0, false) => {
+                let measure = Measure::References(Reference::read(cursor)?);
                 return Ok(Self { source, measure });
             }
             _ => return Err(unknown("kind of total", kind).into()),

@@ -99,14 +99,14 @@ impl Step<'_, '_> {
         new: Option<&[u8]>,
         shifts: &mut Shifts,
     ) -> Result<(), Outcome> {
-        let totals = self.spaces.totals.over(key);
-        if totals.is_empty() {
+        if self.spaces.totals.over(key).is_empty() {
             return Ok(());
         }
         if new.is_some() {
             self.check_stated_number(key)?;
         }
 
+        let totals = self.spaces.totals.over(key);
         let bytes = old.unwrap_or_default().len() + new.unwrap_or_default().len();
         let mut work = reading_work(bytes, totals.len());
         for record in [old, new].into_iter().flatten() {
