@@ -192,7 +192,14 @@ impl<'a> Context<'a> {
         }
         self.check_unused(name, key)?;
 
-        // An invitation reserves neither the name nor the key. The first to join gets them.
+        // Otherwise another member could admit a key of its own under the name that the sponsor
+        // has just told everybody about.
+        let is_promised = partners.invited.iter().any(|((_, other), by)| {
+            other.eq_ignore_ascii_case(name) && by != sponsor && self.is_voter(by)
+        });
+        if is_promised {
+            return Err(Refusal::NameUsed);
+        }
         if partners.invited.contains_key(&(*key, name.to_owned())) {
             return Err(Refusal::AlreadyInvited);
         }

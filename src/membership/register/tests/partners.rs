@@ -175,6 +175,7 @@ fn an_invitation_gives_no_name_or_key_that_is_another_companys() {
 
     assert_eq!(invite(&mut land, 1, "g", 40), Ok(()));
     assert_eq!(join(&mut land, "g", 41), Err(Refusal::NotInvited));
+    assert_eq!(invite(&mut land, 2, "G", 41), Err(Refusal::NameUsed));
     let withdrawal = PartnerAct::Withdraw {
         name: "g".into(),
         key: secret(40).public(),
