@@ -19,8 +19,6 @@ use crate::mirror::current::Current;
 use crate::problem::Problem;
 use crate::spaces::{Book, short_key, whole_key};
 
-/// The most tasks of one action on the records of one company, so that none crowds out another's.
-const TASKS_MAX: usize = 200;
 /// This is enough for 38 digits. A partner can pad a number with thousands of zeros.
 const AMOUNT_BYTES_MAX: usize = 48;
 
@@ -68,17 +66,10 @@ impl Desk {
         let mut found = Box::pin(self.find_tasks(current, space, action, book)).await?;
         inbox.problems.append(&mut found.problems);
 
-        let mut counts = BTreeMap::new();
+        inbox.items_left_out += found.others_count;
         for task in &found.tasks {
-            let count = counts.entry(&task.writer).or_insert(0);
-            *count += 1;
-            if *count > TASKS_MAX {
-                inbox.items_left_out += 1;
-            } else {
-                inbox
-                    .items
-                    .extend(self.show_task(task, action, &view, obstacle.clone(), book));
-            }
+            let item = self.show_task(task, action, &view, obstacle.clone(), book);
+            inbox.items.extend(item);
         }
         Ok(())
     }

@@ -26,6 +26,8 @@ use crate::spaces::Book;
 
 /// An action can depend on the date, which changes at a full quarter of an hour in every zone.
 const PERIOD_S: u64 = 900;
+/// The most tasks of one action on the records of one company, so that none crowds out another's.
+const TASKS_MAX: usize = 200;
 
 /// An open action. It has no field's value, because that could be erased later.
 pub(crate) struct Task {
@@ -33,7 +35,7 @@ pub(crate) struct Task {
     pub(crate) deadline: Option<Deadline>,
     pub(crate) written_us: Option<u64>,
     /// The company that has written the record.
-    pub(crate) writer: String,
+    pub(super) writer: String,
     /// A digest of the facts, if records may be missing from them.
     pub(super) doubt: Option<Digest>,
 }
@@ -60,9 +62,16 @@ pub(super) struct Snapshot<'a> {
     pub(super) tables: BTreeMap<&'a str, Vec<Arc<SectionRows>>>,
     /// Those of the spaces whose tables lack closed records, or some that do not fit.
     pub(super) partial: BTreeSet<String>,
+    /// The prefixes of all closings, whose records can no longer change.
+    pub(super) frozen: BTreeSet<Bytes>,
 }
 
 impl Snapshot<'_> {
+    fn is_frozen(&self, key: &Bytes) -> bool {
+        let nearest = self.frozen.range::<Bytes, _>(..=key).next_back();
+        nearest.is_some_and(|prefix| key.starts_with(prefix))
+    }
+
     fn row(&self, key: &[u8]) -> Option<&Row> {
         let sections = self.tables.get(self.book.name_for(key))?;
         let after = sections.partition_point(|section| section.rows[0].key[..] <= *key);
@@ -115,17 +124,36 @@ pub(super) struct OpenTasks {
     decisions: HashMap<Bytes, Decision>,
     /// For each key that a decision has read, the keys of the records whose decisions have.
     readers: HashMap<Bytes, HashSet<Bytes>>,
-    tasks: BTreeMap<Rank, Arc<Task>>,
+    /// The tasks by the company that has written their records.
+    tasks: BTreeMap<String, BTreeMap<Rank, Arc<Task>>>,
+    /// Those of them that have a doubt, by their keys.
+    doubtful: HashMap<Bytes, Arc<Task>>,
     /// The records of the action's space whose rules could not be checked.
     unchecked: HashSet<Bytes>,
     period: u64,
     partial: BTreeSet<String>,
+    frozen: BTreeSet<Bytes>,
 }
 
 impl OpenTasks {
-    /// Returns the tasks, beginning with the most urgent.
-    pub(super) fn tasks(&self) -> Vec<Arc<Task>> {
-        self.tasks.values().cloned().collect()
+    /// Returns the tasks that rest on a total which the copy may not have whole.
+    pub(super) fn doubtful(&self) -> Vec<Arc<Task>> {
+        self.doubtful.values().cloned().collect()
+    }
+
+    /// Returns the most urgent tasks on each company's records, and the number of the others. The
+    /// `refuted` keys must be those of tasks, which then do not count.
+    pub(super) fn most_urgent(&self, refuted: &HashSet<Bytes>) -> (Vec<Arc<Task>>, usize) {
+        let mut urgent = Vec::new();
+        let mut count = 0;
+        for tasks in self.tasks.values() {
+            let open = tasks.values().filter(|task| !refuted.contains(&task.key));
+            urgent.extend(open.take(TASKS_MAX).cloned());
+            count += tasks.len();
+        }
+
+        let others_count = count - refuted.len() - urgent.len();
+        (urgent, others_count)
     }
 
     pub(super) fn has_unchecked_rows(&self) -> bool {
@@ -147,10 +175,14 @@ impl OpenTasks {
         }
 
         let period = snapshot.now_s / PERIOD_S;
-        if self.period != period || self.partial != snapshot.partial {
+        if self.period != period
+            || self.partial != snapshot.partial
+            || self.frozen != snapshot.frozen
+        {
             due.extend(self.decisions.keys().cloned());
             self.period = period;
             self.partial.clone_from(&snapshot.partial);
+            self.frozen.clone_from(&snapshot.frozen);
         }
 
         for key in &due {
@@ -253,6 +285,10 @@ impl OpenTasks {
             task: None,
             read: Vec::new(),
         };
+        if snapshot.is_frozen(&row.key) {
+            return decision;
+        }
+
         let action = snapshot.action;
         let Some(mut facts) = Facts::of(action, row, snapshot.book, snapshot.now_s) else {
             return decision;
@@ -300,7 +336,11 @@ impl OpenTasks {
             readers.insert(row.key.clone());
         }
         if let Some(task) = &decision.task {
-            self.tasks.insert(task.rank(), Arc::clone(task));
+            let tasks = self.tasks.entry(task.writer.clone()).or_default();
+            tasks.insert(task.rank(), Arc::clone(task));
+            if task.doubt.is_some() {
+                self.doubtful.insert(task.key.clone(), Arc::clone(task));
+            }
         }
         if row.is_unchecked {
             self.unchecked.insert(row.key.clone());
@@ -321,9 +361,12 @@ impl OpenTasks {
                 }
             }
         }
-        if let Some(task) = decision.task {
-            self.tasks.remove(&task.rank());
+        if let Some(task) = decision.task
+            && let Some(tasks) = self.tasks.get_mut(&task.writer)
+        {
+            tasks.remove(&task.rank());
         }
+        self.doubtful.remove(key);
         self.unchecked.remove(key);
     }
 }
@@ -384,6 +427,7 @@ mod tests {
     struct Office {
         book: Book,
         tables: BTreeMap<&'static str, Table>,
+        frozen: BTreeSet<Bytes>,
         open: OpenTasks,
     }
 
@@ -395,6 +439,7 @@ mod tests {
                 tables: ["orders", "bills"]
                     .map(|name| (name, Table::default()))
                     .into(),
+                frozen: BTreeSet::new(),
                 open: OpenTasks::default(),
             };
             for number in 0..count {
@@ -437,18 +482,22 @@ mod tests {
                 now_s: 0,
                 tables,
                 partial: BTreeSet::new(),
+                frozen: self.frozen.clone(),
             })
         }
 
         fn tasks_count(&mut self) -> usize {
             self.update();
-            let keys = |open: &OpenTasks| Vec::from_iter(open.tasks.keys().cloned());
+            let keys = |open: &OpenTasks| Vec::from_iter(open.tasks[""].keys().cloned());
             let followed = std::mem::take(&mut self.open);
 
             self.update();
             assert_eq!(keys(&followed), keys(&self.open));
             self.open = followed;
-            self.open.tasks.len()
+
+            let (urgent, others_count) = self.open.most_urgent(&HashSet::new());
+            assert_eq!(urgent.len(), TASKS_MAX);
+            TASKS_MAX + others_count
         }
     }
 
@@ -481,6 +530,9 @@ mod tests {
         office.write_bill(40, 4, 1, "due");
         assert_eq!(office.tasks_count(), 598);
         assert!(!office.open.has_unchecked_rows());
+
+        office.frozen.insert("bills/10".into());
+        assert_eq!(office.tasks_count(), 587);
     }
 
     #[test]
@@ -495,7 +547,7 @@ mod tests {
                 office.write_bill(number, number / 10, 2, "due");
                 work += office.update();
             }
-            assert_eq!(office.open.tasks.len(), count - 500);
+            assert_eq!(office.open.tasks[""].len(), count - 500);
             work
         };
 

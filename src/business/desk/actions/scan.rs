@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consortium_crypto::Digest;
 use consortium_rulebook::{Action, Availability, Space};
 use tokio::sync::Mutex;
@@ -19,8 +20,9 @@ use crate::problem::Problem;
 use crate::spaces::Book;
 
 pub(crate) struct Found {
-    /// The most urgent task comes first.
+    /// The most urgent tasks on the records of each company.
     pub(crate) tasks: Vec<Arc<Task>>,
+    pub(crate) others_count: usize,
     /// Says whose tasks may be missing.
     pub(crate) problems: BTreeSet<String>,
 }
@@ -60,12 +62,6 @@ impl Desk {
         scan.open.update(&snapshot);
         drop(snapshot);
 
-        // A partner that floods the desk must not keep it busy with confirmations either.
-        let mut all = scan.open.tasks();
-        all.retain(|task| task.doubt.is_none() || !cut_writers.contains(&task.writer));
-        if !self.mirror.last_known().frozen_prefixes().is_empty() {
-            all.retain(|task| !self.mirror.is_frozen(&task.key));
-        }
         let problems = cut_writers.iter().map(|writer| {
             format!("tasks may be missing, because the records of {writer} exceed memory_mib")
         });
@@ -77,8 +73,17 @@ impl Desk {
                 space.name
             ));
         }
+
+        // A partner that floods the desk must not keep it busy with confirmations either.
+        let mut doubtful = scan.open.doubtful();
+        let flooded = doubtful.extract_if(.., |task| cut_writers.contains(&task.writer));
+        let mut refuted: HashSet<Bytes> = flooded.map(|task| task.key.clone()).collect();
+        refuted.extend(self.refuted_tasks(&doubtful, current, action, scan).await?);
+
+        let (tasks, others_count) = scan.open.most_urgent(&refuted);
         Ok(Found {
-            tasks: self.confirm_tasks(all, current, action, scan).await?,
+            tasks,
+            others_count,
             problems,
         })
     }
@@ -104,6 +109,7 @@ impl Desk {
             now_s: self.store.corrected_now_s(),
             tables: BTreeMap::new(),
             partial: BTreeSet::new(),
+            frozen: copy.frozen_prefixes().clone(),
         };
         for name in action.looks_up.iter().chain([&space.name]) {
             let table = &copy.tables[name];
@@ -120,19 +126,19 @@ impl Desk {
         Ok((snapshot, cut_writers.collect()))
     }
 
-    /// Leaves out the doubtful tasks that the members do not confirm. If there are too many for one
-    /// request, the next one continues.
-    async fn confirm_tasks(
+    /// Returns the keys of the doubtful `tasks` that the members do not confirm. If there are too
+    /// many for one request, the next one continues.
+    async fn refuted_tasks(
         &self,
-        mut tasks: Vec<Arc<Task>>,
+        tasks: &[Arc<Task>],
         current: Current,
         action: &Action,
         scan: &mut Scan,
-    ) -> Result<Vec<Arc<Task>>, Problem> {
+    ) -> Result<Vec<Bytes>, Problem> {
         let doubts: HashSet<_> = tasks.iter().filter_map(|task| task.doubt).collect();
         scan.verdicts.retain(|doubt, _| doubts.contains(doubt));
 
-        for task in &tasks {
+        for task in tasks {
             if let Some(doubt) = task.doubt
                 && !scan.verdicts.contains_key(&doubt)
                 && let Some(row) = self.mirror.last_known_row(&task.key)
@@ -146,11 +152,11 @@ impl Desk {
             }
         }
 
-        tasks.retain(|task| {
-            task.doubt
-                .is_none_or(|doubt| scan.verdicts.get(&doubt) == Some(&true))
-        });
-        Ok(tasks)
+        let is_confirmed = |doubt: Digest| scan.verdicts.get(&doubt) == Some(&true);
+        let refuted = tasks
+            .iter()
+            .filter(|task| !task.doubt.is_some_and(is_confirmed));
+        Ok(refuted.map(|task| task.key.clone()).collect())
     }
 }
 
