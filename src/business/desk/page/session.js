@@ -16,7 +16,7 @@ const AWAY_MS = 5 * 60_000;
 export const session = {
   me: /** @type {Me} */ ({}),
   /** @type {Rulebook} */
-  rulebook: { members: [], spaces: [] },
+  rulebook: { members: [], has_partners: false, spaces: [] },
   /** It is null until it has been read. @type {Inbox | null} */
   inbox: null,
   /** Why the page cannot follow the desk at present. */
