@@ -99,6 +99,7 @@ fn totals_text(totals: &ProvedTotals, query: &Query, header: &Header) -> String 
     let key = statement::quoted(&totals.key);
     let mut sentence = format!("{}, {key} had the totals below", statement::moment(header));
     match totals.at {
+        Some(_) if query.looks_beyond(header.timestamp_us) => {}
         Some(Moment::Height(height)) => sentence += &format!(" as of block {height}"),
         Some(time @ Moment::Time(_)) => sentence += &format!(" as of {time}"),
         None => {}
