@@ -13,7 +13,7 @@ fn application() -> Box<dyn Application> {
     Box::new(Kv::new())
 }
 
-/// A state of three keys, two names that were used, and one id.
+/// A state of three keys, two names that were used, one id, and an empty list of partners.
 fn carried() -> (PredecessorState, Arc<dyn Application>) {
     let mut kv = application();
     let puts: Vec<Vec<u8>> = (b'a'..=b'c')
@@ -39,6 +39,7 @@ fn carried() -> (PredecessorState, Arc<dyn Application>) {
     let carried = PredecessorState {
         names: Arc::new((1..=2).map(name).collect()),
         ids: vec![Arc::new(IdChunk::from_bytes(&chunk).expect("a chunk"))],
+        partners: Inheritance::from_bytes(&[1, 0, 0, 0, 0, 0, 0, 0, 0]).map(Arc::new),
         source: EntrySource::Application(Arc::clone(&kv)),
         register: None,
         end_us: None,
@@ -79,6 +80,7 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
     );
     let read = load(&genesis).expect("it fits").expect("it is there");
     assert_eq!((&read.names, &read.ids), (&carried.names, &carried.ids));
+    assert!(read.partners.is_some() && read.partners == carried.partners);
     assert_eq!(
         read.pass_to(Ledger::genesis(&genesis)).id_chunks(),
         read.ids
@@ -110,7 +112,7 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
 
     // With the note, a start skips the entries, but damaged ones are still never loaded.
     note_checked(&read);
-    let (in_names, in_value) = (145, whole.len() - 1);
+    let (in_names, in_value) = (180, whole.len() - 1);
     for place in [in_names, in_value] {
         let mut bytes = whole.clone();
         bytes[place] ^= 1;
