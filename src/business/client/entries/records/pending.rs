@@ -256,6 +256,7 @@ impl Opening {
             unread_former_fields: Vec::new(),
             superseded: Vec::new(),
             erasures: 0,
+            renamed_fields: Vec::new(),
             block,
         })
     }
