@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_client::confidential::{ConfidentialError, Keyring};
+use consortium_client::entries;
 use consortium_records::Who;
 use consortium_rulebook::Space;
 
@@ -140,7 +141,8 @@ pub(crate) async fn replaced_identities(
     let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
     let mut companies = BTreeSet::from_iter(book.members().cloned());
     if book.has_partners() {
-        companies.extend(keyring.recipients_of(&desk.company).await?);
+        let recipients = keyring.recipients_of(&desk.company).await;
+        companies.extend(recipients.map_err(entries::Error::Confidential)?);
     }
 
     let companies = Vec::from_iter(companies);

@@ -89,7 +89,10 @@ pub(super) async fn metrics(State(app): Shared, _: Known) -> Metrics {
 
 pub(super) async fn rulebook(State(app): Shared, Known(caller): Known) -> Answer<api::Rulebook> {
     app.desk.current().await?;
-    Ok(Json(Box::pin(app.desk.rulebook(&caller)).await?))
+    let described = app
+        .desk
+        .on_thread(async move |desk| desk.rulebook(&caller).await);
+    described.await.map(Json)
 }
 
 pub(super) async fn genesis(State(app): Shared, _: Known) -> Result<Attachment, Problem> {

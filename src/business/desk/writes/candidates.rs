@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_client::Api;
 use consortium_records::{PARTIES_MAX, Update, Who};
 use consortium_rulebook::{Field, Kind, Space};
 
@@ -74,16 +75,7 @@ impl Desk {
         let mut names = mentions.companies;
         names.retain(|company| *company != self.company);
         if !mentions.clients_and_keys.is_empty() {
-            let existing = self
-                .ledger
-                .signers_named(&mentions.clients_and_keys)
-                .await?;
-            let mut found = Vec::new();
-            for wanted in &mentions.clients_and_keys {
-                let key = wanted.parse().ok().or(existing.key_of(wanted));
-                let entry = key.and_then(|key| existing.entry_of(&key));
-                found.extend(entry.map(|entry| entry.name.clone()));
-            }
+            let found = self.names_of(&mentions.clients_and_keys).await?;
             // A client also signs for its company, so it is the better guess if room is short.
             names.splice(0..0, found);
         }
@@ -100,6 +92,27 @@ impl Desk {
             }
         }
         Ok(chosen)
+    }
+
+    /// Returns the names of those `signers` that exist. The word of any member is enough, because a
+    /// dry run follows.
+    async fn names_of(&self, signers: &[String]) -> Result<Vec<String>, Problem> {
+        let members = self.client.members()?;
+        let ask = |api: Api, limit| async move { api.signers_named(signers, limit).await };
+        let lists = members.ask_most(ask).await;
+
+        let mut names = Vec::new();
+        for signer in signers {
+            for list in lists.iter().flatten() {
+                let key = signer.parse().ok().or(list.key_of(signer));
+                if let Some(entry) = key.and_then(|key| list.entry_of(&key))
+                    && !names.contains(&entry.name)
+                {
+                    names.push(entry.name.clone());
+                }
+            }
+        }
+        Ok(names)
     }
 
     fn mentions(&self, terms: &Update, book: &Book) -> Mentions {
