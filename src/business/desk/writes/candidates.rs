@@ -30,7 +30,7 @@ impl Mentions {
         let list = match name.parse() {
             Ok(Who::Member(_)) => &mut self.companies,
             Ok(Who::Client(..) | Who::Key(_)) => &mut self.clients_and_keys,
-            Ok(Who::Everybody) | Err(_) => return,
+            Ok(_) | Err(_) => return,
         };
         if list.len() < LOOKUPS_MAX && !list.iter().any(|known| known == name) {
             list.push(name.to_owned());
