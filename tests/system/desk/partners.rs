@@ -143,11 +143,12 @@ async fn one_of_forty_partners_signs_a_receipt_at_its_desk_and_reads_only_its_ow
     let other_key = world.admit("h01", "bob");
     join_all((2..PARTNERS).map(|number| world.admit_directly(number))).await;
     let list = world.json("alice", "member list");
-    assert_eq!(list["partners"].as_array().unwrap().len(), PARTNERS.into());
     assert_eq!(
-        (&list["voters"], &list["votes_needed"]),
-        (&4.into(), &3.into())
+        list["partners"].as_array().unwrap().len(),
+        usize::from(PARTNERS)
     );
+    assert_eq!(list["voters"], 4);
+    assert_eq!(list["votes_needed"], 3);
 
     let founders_desk = world.desk("alice", "");
     let own_desk = world.desk("h00", "");
