@@ -403,6 +403,10 @@ impl Generator {
             | Kind::Upgrade
             | Kind::ChangeSpace
             | Kind::PutOutside
+            | Kind::EraseDocument
+            | Kind::DropParts
+            | Kind::Visit
+            | Kind::DeleteSite
             | Kind::ProposeFirstEdition
             | Kind::ProposeFieldless => unreachable!("`scatter` adds these steps"),
         }
