@@ -141,3 +141,43 @@ fn a_new_holder_can_propose_only_a_hand_over_that_the_rules_exempt() {
     shell.run(&format!("agreement accept {id} --as alice"), 0);
     shell.says("get packs/1 --as bob", 0, &[r#""account":"a""#]);
 }
+
+#[test]
+fn an_erased_value_is_not_even_sent_under_a_new_name() {
+    let with_field = |field: &str| {
+        format!(
+            "edition = 2\n[spaces.clients]\nowner = 'alice'\n\
+             fields.limit = {{ type = 'integer', optional = true, readers = ['alice'] }}\n\
+             fields.{field}"
+        )
+    };
+    let shell = Shell::of(&["alice"]);
+    shell.adopt(&with_field(
+        "contact = { type = 'text', readers = ['alice'], erasable = true }",
+    ));
+    for key in ["clients/1", "clients/2"] {
+        shell.run(
+            &format!(r#"submit --as alice put {key} '{{"contact":"Ada"}}'"#),
+            0,
+        );
+    }
+    shell.run("forget clients/1 --as alice", 0);
+
+    shell.adopt(&with_field("name = { type = 'text', optional = true }"));
+    for write in [
+        r#"put clients/1 '{"name":"Ada"}'"#,
+        "set clients/1 name=Ada",
+    ] {
+        shell.says(
+            &format!("submit --as alice {write}"),
+            1,
+            &["erased, so nothing was sent"],
+        );
+    }
+    shell.run("submit --as alice set clients/2 name=Bea", 0);
+    shell.run(
+        "submit --as alice set clients/1 name=Cleo --rewrite-erased",
+        0,
+    );
+    shell.run("submit --as alice set clients/1 name=Dora", 0);
+}

@@ -174,6 +174,12 @@ impl Explain for Error {
                 what,
                 "see what uses the room with `consortium quota`, or add --store URL",
             ),
+            Error::Rejected { code, .. } if code == Code::Fixed as u16 => Failure::refused(
+                ErrorName::of_result(code),
+                what,
+                "a stored document cannot be replaced. To let the owner erase documents, adopt a \
+                 rulebook that declares all those of the space with `erasable = true`",
+            ),
             Error::Rejected { code, .. } => Failure::refused(
                 ErrorName::of_result(code),
                 what,

@@ -120,7 +120,11 @@ fn explain(rejection: &Rejection) -> Failure {
         Code::Fixed if alters_space(&rejection.operation) => {
             "first adopt a rulebook that no longer declares this space".into()
         }
-        Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
+        Code::Fixed => {
+            "write to a new key, or append to the value if the space allows it. To delete \
+             a record that others refer to, first change or delete those"
+                .into()
+        }
         Code::Agreement => "see how agreements work in docs/use/agreements.md".into(),
         Code::Rule => broken_rule(&rejection.operation),
         Code::Erased => REWRITE_ERASED.into(),

@@ -85,7 +85,7 @@ pub enum Error {
     /// The write could bring back a private field that has been erased, so nothing was sent. To
     /// fill the field on purpose, use [`rewriting_erased`](super::Entries::rewriting_erased).
     #[error(
-        "the field {field} of '{}' has a version that has been erased, so nothing was sent",
+        "the field {field} of '{}' could restore a value that has been erased, so nothing was sent",
         key.escape_ascii()
     )]
     #[non_exhaustive]

@@ -1,7 +1,8 @@
 //! Counts the entries that a step covers, one page at a time.
 
 use bytes::Bytes;
-use consortium_records::{LIMIT_MAX, Next, Query, Range, Version};
+use consortium_records::unstable::is_total_key;
+use consortium_records::{LIMIT_MAX, Next, Query, RULEBOOK, Range, Version};
 
 use super::catalog::Catalog;
 use super::prefixes::{Prefixes, end_of};
@@ -96,7 +97,9 @@ async fn count_removed(
 
     let writer = Writer::of_account(account);
     each_entry(scan, &Bytes::new(), &skipped, |key, version| {
-        if Writer::of(version) != writer {
+        // The entries of the rulebook and of its totals are not records.
+        let is_internal = key.starts_with(RULEBOOK.as_bytes()) || is_total_key(key);
+        if Writer::of(version) != writer || is_internal {
             return Ok(());
         }
 

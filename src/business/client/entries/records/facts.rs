@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_engine_client::unstable::in_doubt;
-use consortium_records::{Condition, Who};
+use consortium_records::unstable::{erasure_count_key, stated_erasures};
+use consortium_records::{Condition, FieldSet, Transaction, Who};
 use consortium_rulebook::{Group, Space};
-use futures_util::future::try_join;
+use futures_util::future::{try_join, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::derived::Completed;
+use super::object::Object;
 use super::open::Opening;
 use super::pending::Current;
-use super::request::{Request, Terms};
+use super::request::{Request, Terms, is_marked};
 use crate::entries::Error;
 use crate::entries::listing::FETCHES_MAX;
 
@@ -134,6 +136,58 @@ impl Opening {
         }
         current.erasures = erasures;
         Ok(current)
+    }
+
+    /// Fails if one of the `sets` that the members apply could restore an erased value under a new
+    /// name. They would reject it, but its value would then stay in a block.
+    pub(super) async fn check_sets_after_erasures(
+        &self,
+        sets: &[FieldSet],
+        transaction: &Transaction,
+        terms: Terms<'_>,
+    ) -> Result<(), Error> {
+        let stated = stated_erasures(transaction);
+        let mut checks = Vec::new();
+        for set in sets {
+            for key in set.keys.iter().filter(|key| is_marked(terms.marked, key)) {
+                if !stated.contains_key(&erasure_count_key(key)) {
+                    checks.push((key.clone(), set.fields.as_str()));
+                }
+            }
+        }
+
+        for batch in checks.chunks(FETCHES_MAX) {
+            let mut running = Vec::new();
+            for (key, fields) in batch {
+                running.push(self.check_set_after_erasure(key, fields, terms.space_of(key)?));
+            }
+            try_join_all(running).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_set_after_erasure(
+        &self,
+        key: &Bytes,
+        fields: &str,
+        space: &Space,
+    ) -> Result<(), Error> {
+        let mut renamed = self.renamed_fields(key, space).await?;
+        let fields = Object::parse(fields.as_bytes()).unwrap_or_default();
+        renamed.retain(|name| fields.filled(name).is_some());
+        if renamed.is_empty() {
+            return Ok(());
+        }
+
+        let current = self.current(key, None).await?;
+        renamed.retain(|name| current.record.fields.filled(name).is_none());
+        match renamed.pop() {
+            Some(field) => Err(Error::Erased {
+                key: key.clone(),
+                field,
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Returns the fields that were declared after the last erasure of `key`, if a field that was

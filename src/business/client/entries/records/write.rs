@@ -246,6 +246,12 @@ impl Entries {
             return Ok(plan);
         }
 
+        if !plan.form.sets().is_empty() {
+            let check =
+                opening.check_sets_after_erasures(plan.form.sets(), &plan.transaction, terms);
+            check.boxed().await?;
+        }
+
         // A rule can read any key, so what it needs is known only while it runs.
         let mut effects = std::mem::take(&mut plan.effects);
         effects.extend(opening.effects_of_sets(&book, &request.sets).await?);
