@@ -17,6 +17,7 @@ use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_confidential::{Names, PRIVATE};
 use consortium_crypto::PublicKey;
+use consortium_membership::register::Refusal;
 use consortium_records::{
     COMPANY_READERS_MAX, FieldSpace, NewSpace, Operation, Rules, Who, company_readers_prefix,
 };
@@ -475,7 +476,12 @@ fn require_applied(submitted: &Submitted) -> Result<(), ConfidentialError> {
         return Ok(());
     }
 
-    let why = submitted.result.as_ref().map_or("", |result| &result.value);
+    let result = submitted.result.as_ref();
+    if let Some(refusal) = result.and_then(|result| Refusal::of(result.code)) {
+        return Err(ConfidentialError::invalid(refusal.to_string()));
+    }
+
+    let why = result.map_or("", |result| &result.value);
     Err(ConfidentialError::invalid(format!(
         "the ledger rejected the keys that read private fields: {}",
         crate::printable(why)

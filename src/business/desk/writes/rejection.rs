@@ -5,7 +5,7 @@ use consortium_api::Outcome;
 use consortium_application::code_name;
 use consortium_client::entries::Error;
 use consortium_client::unstable::rejection_of;
-use consortium_membership::register::LimitRefusal;
+use consortium_membership::register::{LimitRefusal, Refusal};
 use consortium_records::unstable::Cause;
 use consortium_records::{Code as LedgerCode, Update};
 use consortium_rulebook::Space;
@@ -61,6 +61,9 @@ pub(crate) fn of_outcome(
             }
             Cause::Condition(_) | Cause::Other | _ => Code::Rule.because(reason),
         },
+        None if outcome.code == Refusal::NoSponsor.code() => Code::Rejected.because(
+            "no member sponsors this company, so it can write again only when one takes it over",
+        ),
         Some(_) | None => {
             let name = code_name(outcome.code).unwrap_or("an unknown code");
             Code::Rejected.because(match LimitRefusal::of(outcome.code) {

@@ -3,6 +3,7 @@
 mod protection;
 
 use clap::{Args, ValueEnum};
+use consortium_datadir::partner::PartnerSettings;
 use consortium_datadir::{Config, member_dir};
 use consortium_procedures::founders::public;
 
@@ -73,6 +74,13 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
         KeyAction::Protect | KeyAction::Unprotect => unreachable!("they were handled above"),
         KeyAction::Show => {
             member_dir::check_dir(dir)?;
+            if !member_dir::has_settings(dir)
+                && let Some(partner) = PartnerSettings::load(dir)?
+            {
+                let identity = crate::shell::signing::identity(dir)?.public();
+                let shown = serde_json::json!({"name": partner.name, "identity": identity});
+                return Output::new(common).lines(&format!("{shown:#}"));
+            }
             public(dir, &name, &args.address)?
         }
     };

@@ -267,7 +267,10 @@ impl<'a> Context<'a> {
     fn replace_key(&self, name: String, consent: &Consent) -> Result<Change, Refused> {
         let key = consent.key;
         self.check_only_partner(&name)?;
-        if self.names.present.contains_key(&key) || self.register.uses(&key) {
+
+        // The new key receives the partner's private fields as one of its clients.
+        let is_foreign = |holder: &Holder| holder.member != name || holder.client.is_none();
+        if self.names.present.get(&key).is_some_and(is_foreign) || self.register.uses(&key) {
             return Err(Refusal::KeyUsed.into());
         }
 

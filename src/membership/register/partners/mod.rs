@@ -267,6 +267,7 @@ impl Roster {
             Change::ReplaceKey { name, key } => {
                 let (keys, holder) = names.keys_of_partner(&name);
                 names.end(&keys[0], now, rules);
+                names.end(&key, now, rules);
                 names.present.insert(
                     key,
                     Holder {

@@ -218,7 +218,12 @@ fn a_partners_key_changes_only_by_its_own_signature_or_by_a_ballot() {
     }
     let of_client = Consent::make(&chain, "founder-0", "h", &secret(40));
     assert!(act(&mut land, H, PartnerAct::ReplaceKey { consent: of_client }).is_err());
+    for used in [H, 0] {
+        assert_eq!(act(&mut land, H, own(used)), Err(Refusal::KeyUsed));
+    }
+    assert_eq!(list(&mut land, "next", 40), Ok(()));
     assert_eq!(act(&mut land, H, own(40)), Ok(()));
+    assert_eq!(land.register.key_named("h", Some("next")), None);
     assert_eq!([name(&land, H), name(&land, 40)], [None, Some("h".into())]);
 
     let voted = PartnerAct::MoveKey {
