@@ -83,6 +83,22 @@ pub enum Deed {
     Rules,
     /// This view began.
     View(ViewId),
+    /// Something happened to the partner whose identity key has the entry's member id.
+    Partner(PartnerEvent),
+}
+
+/// A change of a partner's standing. A removal appears as its ballot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PartnerEvent {
+    /// It joined on the invitation of its sponsor.
+    Admitted,
+    /// A member became its sponsor, or ended its suspension.
+    Sponsored,
+    /// Its sponsor suspended it.
+    Suspended,
+    /// It got a new identity key, to which the entry refers.
+    KeyReplaced,
 }
 
 impl fmt::Display for Deed {
@@ -104,6 +120,10 @@ impl fmt::Display for Deed {
             Deed::Client(key, false) => write!(f, "client_struck {key}"),
             Deed::Rules => f.write_str("parameters"),
             Deed::View(view) => write!(f, "view {view}"),
+            Deed::Partner(PartnerEvent::Admitted) => f.write_str("partner_admitted"),
+            Deed::Partner(PartnerEvent::Sponsored) => f.write_str("partner_sponsored"),
+            Deed::Partner(PartnerEvent::Suspended) => f.write_str("partner_suspended"),
+            Deed::Partner(PartnerEvent::KeyReplaced) => f.write_str("partner_identity"),
         }
     }
 }
@@ -150,7 +170,7 @@ enum Holder {
     Removals,
     /// The decisions of ballots and their effects, which one member cannot cause alone.
     Decisions,
-    /// The requests to join, which one member can cause with keys of its own.
+    /// Requests to join and partners' new keys, which one member can cause with keys of its own.
     Applicants,
     /// What the member with this serial number did.
     Member(u32),
@@ -170,7 +190,7 @@ impl Holder {
         match entry.deed {
             Deed::View(_) => Self::Views,
             Deed::Dropped => Self::Removals,
-            Deed::Requested => Self::Applicants,
+            Deed::Requested | Deed::Partner(PartnerEvent::KeyReplaced) => Self::Applicants,
             // Among fewer than four members, one rejection is enough to end a ballot.
             Deed::Ballot(_, Say::Fell) if is_about_stranger => Self::Applicants,
             Deed::Status(_) if entry.by == entry.member => member(entry.by),
@@ -178,6 +198,7 @@ impl Holder {
             Deed::Ballot(_, Say::Opened | Say::Approved | Say::Rejected)
             | Deed::Renewal
             | Deed::Address
+            | Deed::Partner(_)
             | Deed::Identity(_) => member(entry.by),
             Deed::Ballot(_, Say::Passed | Say::Fell)
             | Deed::Status(_)

@@ -307,6 +307,8 @@ impl<'a> Draft<'a> {
     fn change_partners(&mut self, change: Change) {
         let now = self.next;
         let rules = self.register.rules_in_effect();
+        let entry = self.context().audit_entry(&change);
+        self.drafted.notes.extend(entry);
         self.roster_mut().change_partners(change, now, rules);
     }
 

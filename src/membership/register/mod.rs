@@ -63,7 +63,7 @@ use consortium_crypto::{Digest, PublicKey, Verifier};
 
 pub use self::absence::{ACCUSERS_MAX, ACCUSERS_MIN, Absence};
 pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
-pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, Say};
+pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, PartnerEvent, Say};
 pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,
 };

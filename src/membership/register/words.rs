@@ -8,7 +8,7 @@ use consortium_blocks::Clients;
 use consortium_blocks::quota::UNNAMED;
 use consortium_committee::MemberId;
 
-use super::{Act, Deed, Entry, Motion, Operation, Say, ShareChange, Status};
+use super::{Act, Deed, Entry, Motion, Operation, PartnerEvent, Say, ShareChange, Status};
 
 /// Returns the name to show for a member, or `None` if it is unknown.
 pub type NameOf<'a> = &'a dyn Fn(&MemberId) -> Option<String>;
@@ -160,6 +160,12 @@ pub fn entry(entry: &Entry, proposal: Option<String>, name_of: NameOf<'_>) -> St
         Deed::Client(key, true) => format!("the key {key} may submit"),
         Deed::Client(key, false) => format!("the key {key} may no longer submit"),
         Deed::Rules => "the rules for views changed".into(),
+        Deed::Partner(PartnerEvent::Admitted) => format!("{member} is admitted as a partner"),
+        Deed::Partner(PartnerEvent::Sponsored) => format!("the partner {member} is sponsored"),
+        Deed::Partner(PartnerEvent::Suspended) => format!("the partner {member} is suspended"),
+        Deed::Partner(PartnerEvent::KeyReplaced) => {
+            format!("the partner {member} has a new identity key")
+        }
         Deed::View(view) => format!("view {view} began"),
     }
 }

@@ -13,7 +13,7 @@ use super::{
 use crate::register::draft::Refused;
 use crate::register::names::{Holder, Names};
 use crate::register::quotas::RETIRED_KEYS_FOR_IDENTITY_MAX;
-use crate::register::{ClientRefusal, Consent, Refusal, Register};
+use crate::register::{ClientRefusal, Consent, Deed, Entry, PartnerEvent, Refusal, Register};
 
 /// The effect of an operation that has passed its checks.
 pub(in crate::register) enum Change {
@@ -156,6 +156,39 @@ impl<'a> Context<'a> {
                 Ok(Change::Remove { name })
             }
         }
+    }
+
+    /// Returns what the audit trail records about `change`, before that is applied.
+    pub(in crate::register) fn audit_entry(&self, change: &Change) -> Option<Entry> {
+        let names = self.names;
+        let key_of = |name: &str| names.present.partner(name).map(|(key, _)| key);
+        let (event, key, sponsor) = match change {
+            Change::Admit { key, sponsor, .. } => {
+                (PartnerEvent::Admitted, key, Some(sponsor.as_str()))
+            }
+            Change::Sponsor { name, sponsor } => (
+                PartnerEvent::Sponsored,
+                key_of(name)?,
+                Some(sponsor.as_str()),
+            ),
+            Change::Suspend { name } => {
+                let sponsor = self.names.partners.sponsors.sponsor_of(name);
+                (PartnerEvent::Suspended, key_of(name)?, sponsor)
+            }
+            Change::ReplaceKey { key, .. } => (PartnerEvent::KeyReplaced, key, None),
+            Change::Invite { .. }
+            | Change::Withdraw { .. }
+            | Change::Ask { .. }
+            | Change::Remove { .. } => return None,
+        };
+
+        let sponsor = sponsor.and_then(|name| self.names.present.member(name));
+        Some(Entry {
+            height: self.height,
+            by: sponsor.map(MemberId::of),
+            member: Some(MemberId::of(key)),
+            deed: Deed::Partner(event),
+        })
     }
 
     /// Checks that `partner` may name another client.

@@ -270,6 +270,19 @@ fn a_partner_writes_only_while_a_member_sponsors_it() {
         (write(&mut land, 21), account(&land, 21)),
         (Ok(()), Some(1))
     );
+
+    let entries = land.register.audit().entries().map(|(_, entry)| entry);
+    let own = entries.filter(|entry| entry.member == Some(land.id(H.into())));
+    let expected = [
+        (0, PartnerEvent::Admitted),
+        (0, PartnerEvent::Suspended),
+        (0, PartnerEvent::Sponsored),
+        (1, PartnerEvent::Sponsored),
+    ];
+    assert_eq!(
+        Vec::from_iter(own.map(|entry| (entry.by, entry.deed.clone()))),
+        expected.map(|(by, event)| (Some(land.id(by)), Deed::Partner(event)))
+    );
 }
 
 #[test]
