@@ -201,15 +201,18 @@ impl<S: Signers> Close<'_, S> {
         let submitted = submitted.map_err(|error| AccessError::Request(error.into()))?;
         self.height = self.height.max(submitted.height);
 
-        if let Some(result) = &submitted.result
-            && result.code == Code::Unmet as u16
-            && examines
-        {
-            if is_consent {
+        if examines && let Some(result) = &submitted.result {
+            let is_unmet = result.code == Code::Unmet as u16;
+            if is_unmet && is_consent {
                 return Err(Error::Changed);
             }
-            let reason = result.value.clone();
-            return Err(Error::Needed { reason });
+
+            // A later batch of the examination succeeds, because it ends the stored request.
+            let ended = result.value.strip_prefix("ended: ");
+            if is_unmet || ended.is_some() {
+                let reason = ended.unwrap_or(&result.value).to_owned();
+                return Err(Error::Needed { reason });
+            }
         }
 
         let judged = judge(&client, &operation, &submitted).await;

@@ -158,7 +158,9 @@ impl Step<'_, '_> {
         let space = space.expect("a request must lie in a space");
 
         if request.contents().is_none() {
-            self.examine_records(&mut request)?;
+            if let Err(refusal) = self.examine_records(&mut request) {
+                return self.end_refused_request(&request.prefix, refusal);
+            }
 
             // No other company can have changed the records since their owner has looked at them.
             let is_alone =
@@ -196,6 +198,18 @@ impl Step<'_, '_> {
         let head = self.check_closable(&space, &closing)?;
         self.freeze(&space, closing, head, Vec::new());
         Ok(Bytes::new())
+    }
+
+    /// Ends the stored request for `prefix` if `refusal` names a record that stops it. A job could
+    /// otherwise complete it days after its owner was told that nothing was closed.
+    fn end_refused_request(&mut self, prefix: &[u8], refusal: Outcome) -> Result<Bytes, Outcome> {
+        let is_stored = self.spaces.requests.at(prefix).is_some() && *self.signer != Signer::Vote;
+        if !is_stored || refusal.code != Code::Unmet as u16 {
+            return Err(refusal);
+        }
+
+        self.spaces.requests.remove(self.draft, prefix);
+        Ok([b"ended: ", &refusal.bytes[..]].concat().into())
     }
 
     /// Makes room for the request of a vote, which takes the place of those that it overlaps.

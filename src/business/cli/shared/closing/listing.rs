@@ -79,7 +79,7 @@ pub(crate) fn requests_table(requests: &[ClosingRequest]) -> String {
         "prefix to close",
         "by",
         "expires",
-        "consented",
+        "confirmed",
         "waiting_for",
     ];
     table(&heads, &Vec::from_iter(rows))

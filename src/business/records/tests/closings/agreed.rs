@@ -36,6 +36,35 @@ fn forgettable(count: usize, mut more: Value) -> Ledger {
 }
 
 #[test]
+fn a_needed_record_in_a_later_batch_ends_the_request() {
+    let mut ledger = Ledger::of(7, Records::new());
+    let rule = json!({"message": "known", "expression": "get('a/1/' + string(new)) != null"});
+    let reading = json!({"create_space": {"prefix": "b/", "writers": ["bob"], "rules": [rule]}});
+    assert_eq!(ledger.says("alice", space("a/", &["alice"])), "done");
+    assert_eq!(ledger.says("bob", reading), "done");
+    for number in 0..30 {
+        let write = put(&format!("a/1/{number}"), &"v".repeat(50_000));
+        assert_eq!(ledger.says("alice", write), "done");
+    }
+    assert_eq!(ledger.says("bob", put("b/1", "7")), "done");
+
+    let prefix = Bytes::from("a/1/");
+    let close = Operation::Close(prefix.clone());
+    assert_eq!(ledger.result("alice", &close), "done: examining");
+
+    let mut ledger = ledger.reloaded();
+    let advance = Operation::AdvanceClosing {
+        prefix,
+        consent: None,
+    };
+    assert_eq!(
+        ledger.result("bob", &advance),
+        "done: ended: the open record b/1 still needs a/1/7"
+    );
+    assert_eq!(ledger.source().requests(), []);
+}
+
+#[test]
 fn both_operations_are_invalid_below_format_5_and_shown_as_hex_without_keys() {
     let records = Records::new();
     for json in [agree("a/"), cancel("a/")] {

@@ -313,7 +313,7 @@ impl Printer<'_> {
                 let agreed = Vec::from_iter(agreed).join(",");
                 let phase = closing.phase.name();
                 format!(
-                    "{}\n{prefix}: {phase}, consented: {agreed}",
+                    "{}\n{prefix}: {phase}, confirmed: {agreed}",
                     text.trim_end()
                 )
             } else {
