@@ -34,7 +34,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "fields" => command == "disclose",
         "key" => command == "key",
         "prefix" => command == "history",
-        "totals" => command == "get",
+        "totals" => matches!(command, "get" | "list"),
         "with" => command == "import",
         "version" => command == "rulebook prove",
         "force" => matches!(command, "space close" | "member leave"),

@@ -82,6 +82,13 @@ impl ProofReport {
                     table,
                 )
             }
+            // The keys of a total's entries mean nothing to a reader.
+            Self::Pages {
+                totals: Some(_),
+                table,
+                ..
+            }
+            | Self::Disclosure { table, .. } => (Vec::new(), table),
             Self::Pages {
                 complete,
                 answers,
@@ -96,7 +103,6 @@ impl ProofReport {
                     table,
                 )
             }
-            Self::Disclosure { table, .. } => (Vec::new(), table),
             Self::Record(record) => (record.rows(), &record.table),
         };
         report.set_proof(self, rows, table.clone());
