@@ -79,7 +79,7 @@ pub(crate) fn requests_table(requests: &[ClosingRequest]) -> String {
         "prefix to close",
         "by",
         "expires",
-        "confirmed",
+        "consented",
         "waiting_for",
     ];
     table(&heads, &Vec::from_iter(rows))
@@ -123,7 +123,7 @@ pub(crate) fn closings_table(closings: &[Closing]) -> String {
             "phase",
             "since",
             "size",
-            "consented",
+            "confirmed",
             "copy",
         ],
         &rows,
