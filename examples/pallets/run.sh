@@ -111,7 +111,7 @@ step "January continues from the closed year"
 hand_over 2026-01-15 swift corner '[{"kind": "eur", "quantity": 20}]'
 statement 2026-01-31
 as swift get statements/2026/swift/2026-01-31
-as swift list accounts/ --totals -o csv | cut -d, -f1-8
+as corner get accounts/corner --totals | grep balance
 
 step "An auditor verifies the haulier's balance on 31 December, with one file and no access to the ledger"
 mkdir "$work/audit"

@@ -82,6 +82,11 @@ fn the_pallet_pool_lives_through_a_year_and_proves_its_last_balance() {
         "\"eur\":15,\"half\":2,\"crate\":30,\"cage\":1,\"piece_days\":2118,\"net\":42.36",
     ];
     assert_contains(&printed, &expected);
+    assert_eq!(
+        printed.matches("\"net\":42.36").count(),
+        1,
+        "Ringpal has read the rent"
+    );
 
     // January starts from the closed year, and has a handover that the proof must leave out.
     let (_, january) = printed.split_once("== January").expect("a step");
