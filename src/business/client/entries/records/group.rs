@@ -4,12 +4,14 @@
 //! believe a false one. `catch_up` finds the versions of the total's records, `pass` checks each of
 //! them once, `tally` keeps their running sum, and `saved_sums` hands that to a later process.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_engine_client::unstable::lock;
 use consortium_rulebook::{Mismatch, PrivateTotal, SpaceTotal};
+use tokio::sync::OnceCell;
 
 use super::breach::INPUT_DEPTH;
 use super::catch_up::{TOO_MANY, belongs_to};
@@ -19,7 +21,7 @@ use super::pass::{Visit, amount_of};
 use super::rulebooks::FUTURE;
 use super::rules::{Other, Pending, State, Write};
 use super::seen::Seen;
-use super::tally::{Amount, Purpose};
+use super::tally::{Amount, Changes, Purpose};
 use crate::entries::Error;
 
 /// Which sum of a group is wanted.
@@ -28,14 +30,6 @@ struct Question {
     tally: TallyId,
     time_us: u64,
     purpose: Purpose,
-}
-
-/// The amounts that some writes give to their records.
-#[derive(Clone, Default)]
-struct Changes {
-    amounts: BTreeMap<Bytes, Amount>,
-    /// The records that are known to be new, which spares a request for their earlier amounts.
-    created: BTreeSet<Bytes>,
 }
 
 /// The changes of a block with several writes, and the sum that they leave.
@@ -49,7 +43,7 @@ type BlockId = (Bytes, Question, Option<usize>);
 
 /// The blocks that one opening has added up, because each of their writes needs all the others.
 #[derive(Default)]
-pub(super) struct BlockEffects(Mutex<BTreeMap<BlockId, Arc<BlockEffect>>>);
+pub(super) struct BlockEffects(Mutex<BTreeMap<BlockId, Arc<OnceCell<BlockEffect>>>>);
 
 fn value_of_sum(total: &PrivateTotal<'_>, sum: Amount) -> Seen {
     match sum {
@@ -199,65 +193,81 @@ impl Opening {
             Ok(visit) => visit,
             Err(reason) => return Ok(Err(Seen::Lost(reason))),
         };
-        let effect = self.block_effect(total, &visit, write, earlier, depth);
-        let effect = effect.await?;
-
-        let own = amount_of(total, write.key, write.new);
-        let listed = effect.changes.amounts.get(write.key);
-        if !write.key.starts_with(&total.prefix) || listed == Some(&own) {
-            return Ok(effect.after.clone());
-        }
+        let start = lock(&visit.history).position(earlier.time_us);
+        let end = lock(&visit.history).position(write.time_us);
 
         // The write itself counts as it is, because its verdict is the one in question.
-        let mut changes = effect.changes.clone();
-        changes.amounts.insert(write.key.clone(), own);
+        let own = amount_of(total, write.key, write.new);
+        let is_under_prefix = write.key.starts_with(&total.prefix);
+        let mut changes = Changes::default();
+        if *write.old == Seen::Absent {
+            // The records of a private total are never deleted.
+            changes.created.insert(write.key.clone());
+        }
+
+        if end - start > usize::from(belongs_to(total, write.key, write.new.json())) {
+            let id = (total.counter_key.clone(), earlier.clone(), depth);
+            let cell = Arc::clone(lock(&self.block_effects.0).entry(id).or_default());
+            let effect = self.block_effect(total, &visit, start..end, earlier, depth);
+            let effect = cell.get_or_try_init(|| effect).await?;
+            if !is_under_prefix || effect.changes.amounts.get(write.key) == Some(&own) {
+                return Ok(effect.after.clone());
+            }
+            changes = effect.changes.clone();
+        }
+
+        if is_under_prefix {
+            changes.amounts.insert(write.key.clone(), own);
+        }
         self.sum(total, earlier, &changes).await
     }
 
+    /// Adds the versions at `positions`, which are checked to this `depth`, to the `earlier` sum.
+    #[crate::compiled_once]
     async fn block_effect(
         &self,
         total: &PrivateTotal<'_>,
         visit: &Visit,
-        write: &Write<'_>,
+        positions: Range<usize>,
         earlier: &Question,
         depth: Option<usize>,
-    ) -> Result<Arc<BlockEffect>, Error> {
-        let id = (total.counter_key.clone(), earlier.clone(), depth);
-        let known = lock(&self.block_effects.0).get(&id).cloned();
-        if let Some(effect) = known {
-            return Ok(effect);
+    ) -> Result<BlockEffect, Error> {
+        let id = self.tally_id(total, depth);
+        let time_us = earlier.time_us + 1;
+        let last = lock(&visit.history).last_blocks.get(&id).cloned();
+        if let Some((last_us, changes)) = last
+            && last_us == time_us
+        {
+            let after = self.sum(total, earlier, &changes).await?;
+            return Ok(BlockEffect { changes, after });
         }
 
-        let writes = {
-            let history = lock(&visit.history);
-            history.writes(history.position(earlier.time_us)..history.position(write.time_us))
-        };
+        self.read_writes_ahead(visit, positions.clone()).await?;
+        let writes = lock(&visit.history).writes(positions);
 
         let mut changes = Changes::default();
-        let is_alone = writes.iter().all(|entry| entry.key == write.key);
+        let mut is_lasting = true;
         for entry in writes {
             let key = entry.key.clone();
             if entry.version == Some(1) {
                 changes.created.insert(key.clone());
             }
 
-            let mut record = write.new.clone();
-            if !is_alone {
-                let version = self.open_version(Arc::unwrap_or_clone(entry)).await?;
-                let is_member = belongs_to(total, &key, version.seen.json());
-                let depth = if is_member { depth } else { None };
-                record = self.value_of(&version, depth).await?;
-            }
+            let version = self.open_version(Arc::unwrap_or_clone(entry)).await?;
+            let is_member = belongs_to(total, &key, version.seen.json());
+            let depth = if is_member { depth } else { None };
+            let record = self.value_of(&version, depth).await?;
+            is_lasting &= self.is_lasting(total, &key, &record).await;
             let amount = amount_of(total, &key, &record);
             changes.amounts.insert(key, amount);
         }
+        if is_lasting && !self.verdicts.are_provisional() {
+            let block = (time_us, changes.clone());
+            lock(&visit.history).last_blocks.insert(id, block);
+        }
 
         let after = self.sum(total, earlier, &changes).await?;
-        let effect = Arc::new(BlockEffect { changes, after });
-        if !is_alone {
-            lock(&self.block_effects.0).insert(id, Arc::clone(&effect));
-        }
-        Ok(effect)
+        Ok(BlockEffect { changes, after })
     }
 
     /// Answers `question`, with the amounts in `changes` in place of their records' own.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rulebooks::Block;
 use super::saved_sums::Base;
-use super::tally::Tally;
+use super::tally::{Changes, Tally};
 use crate::entries::Entry;
 
 /// The most versions of all the records of a group together, because a reader has them in memory.
@@ -62,6 +62,9 @@ pub(super) struct History {
     until_us: u64,
     pub(super) mark: Option<Mark>,
     tallies: BTreeMap<TallyId, Arc<Mutex<Tally>>>,
+    /// The time and the changes of the last block with several writes that was checked. A follower
+    /// takes several openings for a large one.
+    pub(super) last_blocks: BTreeMap<TallyId, (u64, Changes)>,
 }
 
 /// Returns the time of a write. Versions that are no longer retained come before all others.
@@ -82,6 +85,7 @@ impl History {
             until_us,
             mark: None,
             tallies: BTreeMap::new(),
+            last_blocks: BTreeMap::new(),
         }
     }
 

@@ -255,7 +255,12 @@ impl Opening {
 
     /// Returns whether a later read would find the same amount in `record`. It must not remember
     /// one that can be erased, nor the lack of one that may still arrive.
-    async fn is_lasting(&self, total: &PrivateTotal<'_>, key: &Bytes, record: &Seen) -> bool {
+    pub(super) async fn is_lasting(
+        &self,
+        total: &PrivateTotal<'_>,
+        key: &Bytes,
+        record: &Seen,
+    ) -> bool {
         for name in &total.declared.inputs {
             if let Some(part) = record.part_of(name)
                 && part.space.is_erasable
@@ -272,7 +277,11 @@ impl Opening {
     }
 
     /// Reads the parts and the inputs of the versions at `positions`, with few requests.
-    async fn read_writes_ahead(&self, visit: &Visit, positions: Range<usize>) -> Result<(), Error> {
+    pub(super) async fn read_writes_ahead(
+        &self,
+        visit: &Visit,
+        positions: Range<usize>,
+    ) -> Result<(), Error> {
         let mut fetched = visit.fetched.lock().await;
         let mut all = positions.clone();
         if let Some(earlier) = &*fetched {

@@ -44,6 +44,14 @@ pub(super) struct Doubt {
     pub(super) corrected: Amount,
 }
 
+/// The amounts that some writes give to their records.
+#[derive(Clone, Default)]
+pub(super) struct Changes {
+    pub(super) amounts: BTreeMap<Bytes, Amount>,
+    /// The records that are known to be new, which spares a request for their earlier amounts.
+    pub(super) created: BTreeSet<Bytes>,
+}
+
 /// The writes of one block.
 pub(super) struct Step {
     /// The number of versions before them.
