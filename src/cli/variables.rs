@@ -33,6 +33,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "client" => command == "desk setup",
         "fields" => command == "disclose",
         "key" => command == "key",
+        "partner" => command == "member invite",
         "prefix" => command == "history",
         "totals" => matches!(command, "get" | "list"),
         "with" => command == "import",
