@@ -300,10 +300,8 @@ async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batch
         Wanted::Batches(digests)
     };
     let earlier = write_batch(100).await;
-    // With five members, the ballot needs a fourth vote.
+    // The newcomer does not count, so the ballot needs no fourth vote.
     let member = MemberId::of(&identity.public());
-    let (voter, motion) = (&last.handle.parts.who.identity, Motion::Exclude(member));
-    ledger.submit(voter, &Operation::Move(motion)).await;
     let removal = ledger.exclude(member).await;
     let later = write_batch(101).await;
     let index = &last.handle.parts.index;
