@@ -281,12 +281,15 @@ fn closing() -> Vec<u8> {
         .0
 }
 
-/// Returns an input in which a closing waits for another writer, and is cancelled.
+/// Returns an input in which a closing waits for another writer, is frozen, and is cancelled.
 fn closing_request() -> Vec<u8> {
     let rules = Rules {
         writers: [Who::Everybody].into(),
         ..rules()
     };
+    let record = [&b"\x05\0s/a/1"[..], &1_u64.to_le_bytes(), b"\x01v"].concat();
+    let contents = [&b"closing request\0"[..], &[0; 32], &record].concat();
+    let contents = Digest::of(Domain::Map, &contents);
     let advance = |consent| Operation::AdvanceClosing {
         prefix: "s/a/".into(),
         consent,
@@ -297,7 +300,8 @@ fn closing_request() -> Vec<u8> {
         .records(0, Operation::Close("s/a/".into()))
         .records(2, advance(None))
         .queries(b"s/a/1")
-        .records(1, advance(Some(Digest::ZERO)))
+        .records(0, advance(Some(contents)))
+        .records(1, advance(Some(contents)))
         .records(0, Operation::CancelClosing("s/a/".into()))
         .by(1, &put(b"s/a/1", b"w"))
         .0

@@ -216,7 +216,7 @@ async fn an_effect_names_the_entries_rules_agreements_and_books_that_a_step_reac
 
         let book = ErasedBook {
             prefix: "claims/2024/".into(),
-            entries: None,
+            entries: Some(tally([0, 1])),
             dropped_keys: 1,
             writers: [Who::Everybody].into(),
         };

@@ -109,12 +109,6 @@ async fn freeze(members: &TestLedger, prefix: &[u8]) {
     .await;
 }
 
-/// Freezes `prefix` under format 6, in which it can end inside a segment, and then upgrades.
-async fn freeze_and_upgrade(members: &TestLedger, prefix: &[u8]) {
-    freeze(members, prefix).await;
-    members.upgrade().await;
-}
-
 /// Agrees to the closing of `prefix` without a copy, unless member `number` has agreed already.
 async fn agree(members: &TestLedger, number: usize, prefix: &[u8]) {
     let closing = closing(members, prefix).await;
@@ -381,7 +375,7 @@ async fn a_shared_copy_counts_once_and_erasures_reach_every_known_archive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing() {
-    let members = &TestLedger::of_format(APPLICATION, 1, 6).await;
+    let members = &TestLedger::start(APPLICATION, 1).await;
     let rules = Rules {
         writers: [Who::Member("member-0".into())].into(),
         keep: Keep {
@@ -408,11 +402,11 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
     let mirror = Files(members.path(&format!("own/{chain}/{FOLDER}")));
     fs::create_dir_all(&mirror.0).unwrap();
     let cases = [
-        ("staff/1", "put forget", &[][..]),
-        ("staff/10", "put put", &[1, 2]),
-        ("staff/11", "put put forget", &[]),
-        ("staff/12", "put forget put", &[3]),
-        ("staff/13", "put put put put", &[2, 3, 4]),
+        ("staff/1/", "put forget", &[][..]),
+        ("staff/1/0", "put put", &[1, 2]),
+        ("staff/1/1", "put put forget", &[]),
+        ("staff/1/2", "put forget put", &[3]),
+        ("staff/1/3", "put put put put", &[2, 3, 4]),
         ("staff/2", "put", &[1]),
     ];
     for (key, steps, _) in cases {
@@ -432,7 +426,7 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
     }
 
     // The book goes to another archive than the one with the blocks.
-    freeze_and_upgrade(members, b"staff/1").await;
+    freeze(members, b"staff/1/").await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
     assert_eq!(keep(members, 0, "own").await, Run::default());
 
@@ -449,19 +443,19 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdrawn() {
-    let members = &TestLedger::of_format(APPLICATION, 1, 6).await;
+    let members = &TestLedger::start(APPLICATION, 1).await;
     let owner = Owner::with_spaces(members, Mode::default()).await;
-    let keys = ["people/1", "people/10"];
+    let keys = ["people/1/", "people/1/0"];
     for key in keys {
         owner.entries.write(key, "Ada").await.unwrap();
     }
-    freeze_and_upgrade(members, b"people/1").await;
+    freeze(members, b"people/1/").await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
     for key in keys {
         assert_eq!(read(members, "a", key).await, Content::Value("Ada".into()));
     }
 
-    let content = closing(members, b"people/1").await.content.unwrap();
+    let content = closing(members, b"people/1/").await.content.unwrap();
     let lose = async |key: &str| {
         let place = Place::of(key.as_bytes());
         let own = Files(members.dir(0).join("data").join(FOLDER));
@@ -475,11 +469,11 @@ async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdraw
     };
 
     // A stored book can lack this value.
-    lose("people/1").await;
+    lose("people/1/").await;
     assert_eq!(keep(members, 0, "a").await.problems, []);
-    assert_eq!(copies(members, "people/1").await, 1);
+    assert_eq!(copies(members, "people/1/").await, 1);
 
-    lose("people/10").await;
+    lose("people/1/0").await;
     assert_eq!(keep(members, 0, "a").await.events, ["withdrawn"]);
 }
 
