@@ -196,6 +196,11 @@ impl Plan {
         let text = &open.proposal.text;
         let mut plan = Self::of_text(records, text, Some(&open.proposer), depth).await?;
 
+        let has_same_text = plan.proposal.text == *text;
+        if has_same_text && plan.proposal.spaces != open.proposal.spaces {
+            return Err(Error::Mismatch);
+        }
+
         // The ledger has been upgraded since the proposal was made.
         let is_protected = |proposal: &RulebookProposal| {
             let declarations = proposal.declarations.as_ref();
@@ -206,15 +211,13 @@ impl Plan {
         }
 
         // An approver's own file has no pins, so it would not reveal a forged one.
-        if plan.proposal.text != *text {
+        if !has_same_text {
             let reason = "its table `pinned` is not what this release would add. The proposer's \
                           release may know another rule for the time zone"
                 .into();
             return Err(Error::Impossible { reason });
         }
-        if plan.proposal.spaces != open.proposal.spaces
-            || plan.proposal.declarations != open.proposal.declarations
-        {
+        if plan.proposal.declarations != open.proposal.declarations {
             return Err(Error::Mismatch);
         }
         if plan.proposal.basis != open.proposal.basis {
