@@ -256,7 +256,7 @@ test("the page computes the totals in a proof as the program does", async () => 
   for (const [index, [line, pattern]] of cases.entries()) {
     const name = `totals-${index}.proof`;
     const { totals } = JSON.parse(await run(`get ${line} --totals -o json --proof ${name}`));
-    const shown = (await choose("proof", name)).replaceAll("\t", " ");
+    const shown = (await choose("proof", name)).replaceAll(/\s+/g, " ");
     assert.match(shown, pattern, line);
     for (const [figure, value] of Object.entries(totals)) {
       assert.ok(shown.includes(`${figure} ${value ?? "not proved"}`), `${line}: ${shown}`);
