@@ -56,7 +56,7 @@ fn a_retry_with_a_replaced_key_file_or_identity_gets_the_first_result() {
         let write = format!("submit {signer} --id payment-17 put payments/17 500");
         let first = ledger.json(&write);
         for _ in 0..2 {
-            ledger.says(replace, 0, "a retry with an id that the old key used");
+            ledger.json(replace);
             ledger.repeats(&write, &first);
         }
         ledger.says(&write.replace("500", "600"), 1, "conflict");
