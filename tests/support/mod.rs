@@ -47,13 +47,15 @@ impl Place {
         self.0.path().join(name)
     }
 
-    /// Makes the members forget where `space close` has put their books, so that they no longer
-    /// serve them.
+    /// Makes the members forget their archives, so that they no longer serve the books there.
     pub(crate) fn forget_archives(&self) {
-        for member in fs::read_dir(self.path("ledger")).expect("a ledger") {
-            let list = member.expect("an entry").path().join("books.json");
-            if list.exists() {
-                fs::remove_file(list).expect("removed");
+        let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+        for member in entries(self.path("ledger")) {
+            for file in entries(member.path()).chain(entries(member.path().join("databases"))) {
+                let name = file.file_name().to_string_lossy().into_owned();
+                if name.starts_with("books.") || name.starts_with("archive-") {
+                    fs::remove_file(file.path()).expect("removed");
+                }
             }
         }
     }

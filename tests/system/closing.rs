@@ -375,6 +375,7 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     says("alice", "space close packs/202", 1, "closing_unsafe");
 
     // An open record keeps what it needs.
+    run("bob", "submit put packs/2027/1 {} --as bob");
     run("bob", r#"submit put bills/1 {"id":"2027/1"} --as bob"#);
     says(
         "alice",

@@ -466,6 +466,7 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
     no_file_has_a_secret(place);
 
     // The archive `books` has no blocks, so only its books can answer.
+    place.forget_archives();
     let closed = [&SPACES[1], &SPACES[4]];
     for space in closed {
         run(

@@ -268,7 +268,6 @@ async fn a_prefix_token_reads_and_forgets_closed_entries(place: &Place) {
     for (key, expected) in [
         ("bills/old/a/1", Content::Value("paid".into())),
         ("bills/old/a/2", Content::Absent),
-        ("bills/old/b/1", Content::Closed),
         (ERASABLE, Content::Value("erasable".into())),
     ] {
         assert_eq!(content(&entries, key).await, expected, "{key}");

@@ -107,7 +107,7 @@ async fn a_total_is_checked_from_closed_books() {
         run(world, &format!("space close {prefix} --archive books"));
     }
     world.run("alice", "archive books --dir ledger/alice");
-    fs::rename(world.place.path("books"), world.place.path("moved")).unwrap();
+    world.place.forget_archives();
 
     // Without the book, the remaining bills must not count as the whole total.
     assert_eq!(audit(world, "bills/A/2027/1"), "not_checked");
@@ -116,11 +116,11 @@ async fn a_total_is_checked_from_closed_books() {
 
     for key in ["bills/A/2027/1", "bills/B/2026/1", "orders/B"] {
         assert_eq!(
-            audit(world, &format!("{key} --archive moved")),
+            audit(world, &format!("{key} --archive books")),
             "met",
             "{key}"
         );
-        run(world, &format!("get {key} --archive moved"));
+        run(world, &format!("get {key} --archive books"));
     }
 
     let desk = world.desk("alice", "");
@@ -147,7 +147,7 @@ async fn a_total_is_checked_from_closed_books() {
         "{body}"
     );
 
-    fs::rename(world.place.path("moved"), world.place.path("books")).unwrap();
+    world.run("alice", "archive books --dir ledger/alice");
     consortium_testing::until_async("a checked record", async || {
         let list = erp.get(path).await.unwrap();
         let records = list["known_records"].as_array().unwrap();

@@ -566,8 +566,7 @@ fn closed(place: &Place, door: &mut Door) {
         door.get("/v1/closings", &[], "")["closings"][0]["phase"],
         "closed"
     );
-    // The member would serve the book's pages from its own archive.
-    fs::rename(place.path("books"), place.path("moved-books")).expect("moved");
+    place.forget_archives();
     let digest = format!("?key=f/2&digest={:064}", 0);
     for (path, query) in [
         ("/v1/kv", "?key=f/2"),

@@ -321,7 +321,7 @@ fn archives_and_closed_books_give_the_same_proof(shell: &Shell) {
     shell.run("space close invoices/ --vote", 0);
 
     // Only a member's own archive gets a book, so carol's starts afresh.
-    fs::remove_dir_all(shell.place.path("ledger/carol/databases")).expect("her job's files");
+    shell.place.forget_archives();
     shell.run(
         "space close invoices/ --archive books --dir ledger/carol",
         0,

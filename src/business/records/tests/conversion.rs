@@ -191,7 +191,9 @@ fn the_pages_of_a_cancelled_closing_are_converted_without_a_map() {
     assert_eq!(ledger.closing(b"a/").phase, Phase::Sealing);
     ledger.convert();
     let archive = ledger.confirm_at_both("a/");
-    for (digest, page) in archive {
+
+    // An empty leaf has the same digest in both forms.
+    for (digest, page) in archive.into_iter().filter(|(_, page)| page.len() > 1) {
         assert_ne!(digest, Digest::of(Domain::Map, &page));
     }
 }

@@ -13,13 +13,13 @@ use crate::tests::apply_changes;
 /// Neighbouring prefixes, the ends of the key space, and prefixes that overlap.
 const PREFIXES: [&[u8]; 9] = [
     b"a/0",
-    b"a/1",
+    b"a/1/",
     b"a/2",
     b"a/2/",
     b"a/\xff",
     b"f/0",
-    b"f/1",
-    b"\xff/0",
+    b"f/1/",
+    b"\xff/0/",
     b"\xff/\xff",
 ];
 
@@ -131,6 +131,7 @@ fn a_converting_state_keeps_every_version_through_closings_and_restarts() {
         }
 
         (run.ledger.format, run.restarting.format) = (7, 7);
+        run.requested.clear();
         for round in switch..switch + 25 {
             let event = run.request_agree_or_cancel();
             if run.ledger.has_map() {
@@ -263,6 +264,9 @@ impl Run {
                 self.ledger.format >= 7 && value.is_some() && self.erased.contains(&key);
             let expected = if is_erased { "erased" } else { "done" };
             assert!(["closed", expected].contains(code), "{key:?}: {code}");
+            if *code == "done" && self.ledger.format >= 7 {
+                self.requested.retain(|prefix| !key.starts_with(prefix));
+            }
             let had_value = self.value(&key).is_some();
             if *code == "done" && (value.is_some() || had_value) {
                 self.versions.entry(key).or_default().push(value);
@@ -294,7 +298,6 @@ impl Run {
     /// Executes one of these operations in a block of its own, and returns what happened.
     fn request_agree_or_cancel(&mut self) -> &'static str {
         let prefix = PREFIXES[self.rng.random_range(0..PREFIXES.len())];
-        let agree = ("bob", encoded(&Operation::AgreeToClosing(prefix.into())));
         let cancel = encoded(&Operation::CancelClosing(prefix.into()));
 
         if self.frozen.contains_key(prefix) {
@@ -308,22 +311,46 @@ impl Run {
         }
 
         if !self.requested.remove(prefix) {
-            return self.request(prefix);
+            // From format 7, most requests would not outlast the writes of the next block.
+            let event = self.request(prefix);
+            if event != "requested" || self.ledger.format < 7 || self.rng.random_bool(0.3) {
+                return event;
+            }
+            self.requested.remove(prefix);
         }
         if self.rng.random_bool(0.3) {
             assert_eq!(self.execute(&[("bob", cancel)]), ["done"]);
             return "withdrawn";
         }
-        assert_eq!(self.execute(&[agree]), ["done"]);
+        self.agree(prefix);
         self.note_frozen(prefix);
         "agreed"
+    }
+
+    fn agree(&mut self, prefix: &'static [u8]) {
+        let requests = self.ledger.source().requests();
+        let request = requests.iter().find(|request| request.prefix == prefix);
+        let prefix = Bytes::from(prefix);
+
+        let consent = request.expect("a request").contents();
+        if consent.is_none() {
+            let agree = encoded(&Operation::AgreeToClosing(prefix));
+            assert_eq!(self.execute(&[("bob", agree)]), ["done"]);
+            return;
+        }
+
+        let advance = encoded(&Operation::AdvanceClosing { prefix, consent });
+        let both = [("alice", advance.clone()), ("bob", advance)];
+        assert_eq!(self.execute(&both), ["done", "done"]);
     }
 
     fn request(&mut self, prefix: &'static [u8]) -> &'static str {
         let codes = self.execute(&[("alice", encoded(&Operation::Close(prefix.into())))]);
         let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
 
-        let (code, event) = if self.frozen.keys().any(overlaps) {
+        let (code, event) = if self.ledger.format >= 7 && !prefix.ends_with(b"/") {
+            ("reserved", "refused")
+        } else if self.frozen.keys().any(overlaps) {
             ("closed", "refused")
         } else if self.requested.iter().any(overlaps) {
             ("occupied", "refused")
