@@ -23,6 +23,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
         "files that only the program or the operating system writes",
         &[
             "src/business/client/confidential/memory.rs",
+            "src/business/client/entries/records/saved_sums.rs",
             "src/client/keystore/",
             "src/client/verify/view_file.rs",
             "src/business/deliver/store.rs",
