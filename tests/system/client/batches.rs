@@ -90,7 +90,9 @@ async fn writes_that_arrive_during_the_read_of_a_batch_share_its_block() {
     for number in 1..6 {
         let write = entries.write(format!("salary/{number}"), "7");
         writes.push(tokio::spawn(write.into_future()));
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
     }
     signal("CONT", member);
 
