@@ -9,8 +9,8 @@
 //!
 //! Invariants:
 //! - A prefix is frozen with exactly the records whose digest each consent has named, unless the
-//!   members have voted for it, or only its owner has written there. Tested by the transcript
-//!   `closing_consents.txt`.
+//!   members have voted for it, or only its owner has written there. Tested by
+//!   `transcripts_have_their_recorded_output`.
 
 use bytes::Bytes;
 use consortium_application::kv::{self, outcome};

@@ -32,9 +32,10 @@ impl World {
         let Some(key) = self.model.key(record) else {
             return Ok(Outcome::Skipped);
         };
-        let Some(prefix) = folder_of(&key).filter(|_| record.number.word().contains('/')) else {
+        if !record.number.word().contains('/') {
             return self.close_inside_a_segment(step, &key).await;
-        };
+        }
+        let prefix = folder_of(&key).ok_or("a nested key must have a folder")?;
 
         // A prefix without records is probably mistyped, and no partner would be asked about it.
         let has_records = self.model.keys().iter().any(|key| key.starts_with(&prefix));
