@@ -118,8 +118,11 @@ fn do_business(shell: &Shell) -> (String, Vec<String>) {
     let rejected = propose(&format!("{CLAIMS}18 sprain"));
 
     let proposed = format!("backup/{}.v2/proposed", genesis_in(shell, "ledger").chain());
-    alice("archive backup");
-    assert_eq!(values_in(shell, &proposed).len(), 2);
+    // A member moves an upload to the proposed values shortly after its transaction.
+    shell.0.until("both proposed values are archived", || {
+        alice("archive backup");
+        (values_in(shell, &proposed).len() == 2).then_some(())
+    });
     alice(&format!("agreement reject {rejected} --key clerk"));
     shell.0.until("the rejected value is erased", || {
         alice("archive backup");
