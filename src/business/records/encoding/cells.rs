@@ -7,8 +7,9 @@
 //!
 //! Invariants:
 //! - Two cells never share a key. The period has a fixed place in it, and no value contains the
-//!   separator.
-//! - An entry has a bounded size, because it has at most 200 years or 12 months.
+//!   separator. Enforced by `cell_of`.
+//! - An entry has a bounded size, because it has at most 200 years or 12 months. Enforced by
+//!   `month_of`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,10 +18,11 @@ use std::ops::RangeInclusive;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_application::read::Cursor;
 
+use super::amounts::{Amounts, units_of};
 use super::declared_fields::count;
 use super::fields::{Field, fields_of, items_of, string_in};
 use super::form::{FormError, read_flag, read_name, require, write_name};
-use super::totals::{TOTAL_PREFIX_BYTES, units_of};
+use super::total_keys::TOTAL_PREFIX_BYTES;
 
 /// The character before each value in the key of a cell.
 pub const CELL_SEPARATOR: &str = "\u{1f}";
@@ -58,41 +60,6 @@ pub struct Cells {
     pub per: Vec<String>,
     /// The date whose month divides each cell further.
     pub month: Option<String>,
-}
-
-/// The contents of one entry of a total, in smallest units.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amounts {
-    pub(crate) total: i128,
-    /// The share of each year or month, unless it is zero.
-    pub(crate) parts: BTreeMap<String, i128>,
-}
-
-impl Amounts {
-    pub(crate) fn of(total: i128) -> Self {
-        let parts = BTreeMap::new();
-        Self { total, parts }
-    }
-
-    pub(crate) fn is_zero(&self) -> bool {
-        self.total == 0 && self.parts.is_empty()
-    }
-
-    /// With amounts of 64 bits, no number of records can overflow a sum.
-    pub(crate) fn add(&mut self, other: &Self) {
-        self.total = self.total.saturating_add(other.total);
-        for (period, units) in &other.parts {
-            self.add_part(period, *units);
-        }
-    }
-
-    fn add_part(&mut self, period: &str, units: i128) {
-        let before = self.parts.remove(period).unwrap_or(0);
-        let after = before.saturating_add(units);
-        if after != 0 {
-            self.parts.insert(period.to_owned(), after);
-        }
-    }
 }
 
 /// Amounts by the keys of their entries, without the total's prefix.

@@ -2,6 +2,7 @@
 //! layer reads the state.
 
 pub(super) mod agreement;
+pub(super) mod amounts;
 pub(super) mod cells;
 pub(super) mod closing;
 pub(super) mod closing_request;
@@ -45,6 +46,7 @@ pub(super) mod space_terms;
 pub(super) mod summary;
 pub(super) mod table_keys;
 pub(super) mod title;
+pub(super) mod total_keys;
 pub(super) mod totals;
 pub(super) mod transaction;
 pub(super) mod update;

@@ -11,7 +11,7 @@ use super::declared_fields::count;
 use super::fields::{Field, fields_of, string_in};
 use super::form::{FormError, copy, read_name, write_name};
 use super::space::PREFIX;
-use super::totals::GROUP_BYTES_MAX;
+use super::total_keys::GROUP_BYTES_MAX;
 
 /// A field whose text names a record of another space.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

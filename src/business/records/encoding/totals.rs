@@ -11,15 +11,15 @@ use bytes::Bytes;
 use consortium_application::read::{Cursor, unknown};
 use consortium_crypto::sha256;
 
-use super::cells::{ALL_YEARS, Amounts, CELL_SEPARATOR, Cells, Shares};
+use super::amounts::{Amounts, units_of};
+use super::cells::{ALL_YEARS, CELL_SEPARATOR, Cells, Shares};
 use super::declared_fields::count;
 use super::fields::{Field, fields_of, string_in};
 use super::form::{FormError, copy, read_flag, read_name, require, write_name};
 use super::references::Reference;
 use super::space::PREFIX;
+use super::total_keys::{GROUP_BYTES_MAX, ID_BYTES, TOTAL_PREFIX_BYTES, TOTALS};
 
-/// The start of every key that belongs to a total. No operation can write such a key.
-pub const TOTALS: &str = "_tables/total,";
 /// The start of the keys that [`incomplete_key_of`] returns.
 pub const INCOMPLETE_TOTALS: &str = "_tables/total,incomplete,";
 /// The value that rules see for a total that has no entry.
@@ -27,13 +27,6 @@ pub const ZERO_TOTAL: &[u8] = br#"{"total":0}"#;
 /// The most totals that a rulebook can declare.
 pub const TOTALS_MAX: usize = 64;
 
-/// The length of the digest prefix that identifies a definition.
-const ID_BYTES: usize = 16;
-/// The length of [`Total::key_prefix`].
-pub(crate) const TOTAL_PREFIX_BYTES: usize = TOTALS.len() + 2 * ID_BYTES + 1;
-/// The longest group whose total still has a valid key.
-pub(super) const GROUP_BYTES_MAX: usize =
-    consortium_application::kv::KEY_BYTES_MAX - TOTAL_PREFIX_BYTES;
 /// The most decimal places of a field.
 const PLACES_MAX: u8 = 12;
 
@@ -390,41 +383,4 @@ impl Total {
         }
         Ok(Self { source, measure })
     }
-}
-
-/// Returns the JSON number `text` in units of 10^-`places`, unless that needs rounding. As in
-/// rules, the spelling does not matter, so `5e2` is 500.
-pub(super) fn units_of(text: &str, places: u8) -> Option<i128> {
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
-    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    if whole.is_empty() {
-        return None;
-    }
-
-    // Zeros are multiplied in only when another digit follows, so any number of them can trail.
-    let mut units: i128 = 0;
-    let mut zeros = 0;
-    for digit in whole.chars().chain(fraction.chars()) {
-        match digit.to_digit(10)? {
-            0 => zeros += u32::from(units != 0),
-            digit => {
-                units = units.checked_mul(10_i128.checked_pow(zeros + 1)?)?;
-                units = units.checked_add(digit.into())?;
-                zeros = 0;
-            }
-        }
-    }
-    if units == 0 {
-        return Some(0);
-    }
-
-    let exponent = i64::from(exponent.parse::<i32>().ok()?);
-    let shift = exponent + i64::from(zeros) + i64::from(places) - fraction.len() as i64;
-    let units = units.checked_mul(10_i128.checked_pow(shift.try_into().ok()?)?)?;
-    Some(if unsigned.len() < text.len() {
-        -units
-    } else {
-        units
-    })
 }

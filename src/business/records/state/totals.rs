@@ -17,12 +17,14 @@ use bytes::Bytes;
 use consortium_application::read::{ReadError, unknown};
 
 use super::draft::Draft;
-use crate::encoding::cells::{Amounts, Shares};
+use crate::encoding::amounts::Amounts;
+use crate::encoding::cells::Shares;
 use crate::encoding::fields::fields_of;
 use crate::encoding::references::Reference;
 use crate::encoding::rows::{self, ENTRY, Head, TOTAL_NUMBER, Version};
+use crate::encoding::total_keys::TOTAL_PREFIX_BYTES;
 use crate::encoding::totals::{
-    INCOMPLETE_TOTALS, Measure, Progress, TOTAL_PREFIX_BYTES, Total, progress_key, total_prefix,
+    INCOMPLETE_TOTALS, Measure, Progress, Total, progress_key, total_prefix,
 };
 use crate::merkle::tree::Tree;
 

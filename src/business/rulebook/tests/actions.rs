@@ -86,7 +86,7 @@ fn a_label_or_unit_that_could_mislead_is_refused() {
         ("sums = ['day']", "not a number"),
         ("amount = 'status'", "not a number"),
         ("columns = ['day', 'day']", "twice"),
-        ("totals.t.count = 'notes'\ncolumns = ['t']", "is a total"),
+        ("totals.t.count = 'notes'\namount = 't'", "is a total"),
     ] {
         let error = Rulebook::parse(&format!("{JOBS}{rest}")).expect_err(rest);
         assert!(error.message.contains(part), "{rest}: {error}");
