@@ -59,9 +59,12 @@ impl Rulebook {
 
     /// Returns whether no company but the owner of `space` can write, hold or rely on its records.
     pub fn is_own(&self, space: &Space) -> bool {
-        let Some(owner) = space.owner.member().filter(|_| !space.owner.is_joint()) else {
+        let Some(owner) = space.owner.member() else {
             return false;
         };
+        if space.owner.is_joint() {
+            return false;
+        }
 
         let is_owner = |who: &Who| who.member() == Some(owner);
         let names_other = |kind: &Kind| matches!(kind, Kind::Member | Kind::Reference { .. });
