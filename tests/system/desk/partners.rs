@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Stdio;
+use std::sync::Arc;
 
 use consortium::api::Wait;
 use consortium::blocks::Genesis;
-use consortium::client::{Client, Options};
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::membership::register::{Act, PartnerAct};
 use consortium_admin::ports;
 use consortium_crypto::SecretKey;
@@ -100,9 +101,11 @@ impl World {
             (identity(&self.place, sponsor), invitation),
             (secret, PartnerAct::Join { name }),
         ] {
-            let urls = self.urls();
-            let client = Client::connect(&urls, &genesis, key, Options::default());
-            let client = client.await.unwrap();
+            let apis = self.urls().map(|url| Api::new(&url).unwrap());
+            let transport = Arc::new(HttpTransport(apis.into()));
+            let trust = TrustRoot::of(&genesis).unwrap();
+            let options = Options::default();
+            let client = Client::new(transport, trust, &genesis.parameters, key, options);
             let submitted = client.submit(Act::Partner(act).to_bytes().into(), Wait::Durable);
             assert_eq!(submitted.await.unwrap().result.unwrap().code, 0);
         }
