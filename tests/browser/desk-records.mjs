@@ -51,6 +51,20 @@ fields.status = { one_of = ["new", "approved"] }
 fields.total = { type = "integer", readers = ["alice"] }
 rules."only small bills are approved" = 'new.status != "approved" || new.total <= 1000'
 
+[spaces.accounts]
+owner = "alice"
+sums = ["balance"]
+fields.opening = "integer"
+totals.sent = { sum = "moves.quantity", per = ["kind", "month(day)"] }
+totals.balance = "opening - sent"
+
+[spaces.moves]
+owner = "alice"
+fields.account.refers_to = "accounts"
+fields.day = "date"
+fields.kind.one_of = ["eur", "crate"]
+fields.quantity = "integer"
+
 [spaces.stock]
 owner = "alice"
 fields = { quantity = "integer" }
@@ -547,6 +561,22 @@ test("a review closes when another person signs in from another tab", async () =
   const person = () => user.texts(".person").catch(() => []);
   await until("the other person", async () => /Pharmacist/.test(await person()));
   assert.deepEqual(await user.texts("dialog"), []);
+});
+
+test("a balance is a column that can be sorted, and shown for a month", async () => {
+  const put = (key, value) => runAs("alice", "submit", "put", key, JSON.stringify(value));
+  await put("accounts/A", { opening: 50 });
+  await put("accounts/B", { opening: 40 });
+  await put("moves/1", { account: "A", day: "2026-12-31", kind: "eur", quantity: 3 });
+  await put("moves/2", { account: "A", day: "2027-01-01", kind: "eur", quantity: 20 });
+
+  await signIn("Dispatcher", "managers");
+  await user.visit("space/accounts", /A\s+50\s+27\s+50.*Total\s+67\s+90/s);
+  await assertAccessible(user, "balances");
+  await user.visit("space/accounts?sort=-balance.eur", /B\s+40\s+40.*A\s+50\s+27/s);
+  await user.visit("space/accounts?month=2026-12", /A\s+50\s+47\s+50/);
+  await user.visit("record/accounts/A", /Balance: eur\s+27/);
+  await assertAccessible(user, "account-with-cells");
 });
 
 test("a table of 100,000 rows has its first rows and its total", async (t) => {

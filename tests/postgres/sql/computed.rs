@@ -12,6 +12,19 @@ fields.sum = { type = "integer", readers = ["bob"] }
 totals = { certified = { sum = "certificates.gross" }, remaining = "sum - certified" }
 rules = { "no more is certified than was ordered" = 'certified <= sum' }
 
+[spaces.accounts]
+owner = "bob"
+fields.opening = "integer"
+totals.sent = { sum = "moves.quantity", per = ["kind", "month(day)"] }
+totals.balance = "opening - sent"
+
+[spaces.moves]
+owner = "bob"
+fields.account.refers_to = "accounts"
+fields.day = "date"
+fields.kind.one_of = ["eur", "crate"]
+fields.quantity = "integer"
+
 [spaces.certificates]
 owner = "bob"
 key = "{order}/{number}"
@@ -56,4 +69,15 @@ fn requests_get_their_figures_and_keys_in_order() {
     let message = rig.local("SELECT message FROM ledger.outbox WHERE id = 'd'");
     assert!(message.contains("retention"), "{message}");
     assert!(!message.contains("3.89"), "{message}");
+
+    rig.local(
+        r#"SELECT ledger.put('g', 'accounts/A', '{"opening":10}');
+        SELECT ledger.put(d, 'moves/' || d,
+            jsonb_build_object('account', 'A', 'day', d, 'kind', 'eur', 'quantity', 3))
+        FROM unnest(ARRAY['2026-12-31', '2027-02-01']) d"#,
+    );
+    let months = r#"SELECT month, "balance.eur" FROM ledger.accounts_months ORDER BY month"#;
+    rig.shows(months, "2026-12-01|7\n2027-02-01|4");
+    rig.local("SELECT ledger.delete('h', 'moves/2026-12-31')");
+    rig.shows(months, "2027-02-01|7");
 }

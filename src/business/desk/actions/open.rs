@@ -375,9 +375,12 @@ impl Counted {
     fn of(row: &Arc<Row>, totals: &[(&SpaceTotal, String)]) -> Self {
         let mut shares = Vec::new();
         for (declared, prefix) in totals {
+            if !row.key.starts_with(&declared.total.source) {
+                continue;
+            }
             let outline = row.outline();
             let group = outline.and_then(|fields| fields.get(&declared.reference)?.text());
-            let Some(group) = group.filter(|_| row.key.starts_with(&declared.total.source)) else {
+            let Some(group) = group else {
                 continue;
             };
 

@@ -5,7 +5,7 @@
 //! the space refuse queries until a later commit has read them all.
 //!
 //! Invariants:
-//! - A view that answers has every write that the copies have. Enforced by `FigureViews::run`.
+//! - A view that answers has every write that the copies have. Enforced by `refresh`.
 //! - A column of a view is never dropped, because the application may read it. Enforced by
 //!   `define_view`.
 
