@@ -46,6 +46,7 @@ fn a_partner_that_the_file_does_not_name_writes_only_its_own_records() {
         name = 'a partner writes for itself'
         new = { carrier = 'h03', operator = 'bob' }
         signed = ['h03']
+        accepted = true
 
         [[spaces.s.cases]]
         name = 'nobody signs for it'
