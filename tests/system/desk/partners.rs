@@ -227,11 +227,8 @@ async fn a_desk_asks_the_client_and_the_key_that_a_rule_names(
     let proposed = proposed.await.unwrap();
     let id = text(&proposed["id"]);
     let path = format!("/v1/agreements/{id}");
-    let waiting_for = json!(["h00/desk", "h01"]);
-    assert_eq!(
-        founder.get(&path).await.unwrap()["waiting_for"],
-        waiting_for
-    );
+    let parties = json!([{"name": "h00/desk"}, {"name": "h01"}]);
+    assert_eq!(founder.get(&path).await.unwrap()["parties"], parties);
 
     world.run("h00", &format!("agreement accept {id} --key desk"));
     world.run("h01", &format!("agreement accept {id} --as h01"));
@@ -254,7 +251,11 @@ fn partners_are_neither_monitored_nor_asked(world: &World) {
             &format!("rulebook approve rulebook.toml --as {founder}"),
         );
     }
-    assert!(world.run("h00", "rulebook show").contains("title = 'Pool'"));
+    assert!(
+        !world
+            .run("dave", "member pending dave")
+            .contains("rulebook")
+    );
 }
 
 fn a_partner_changes_its_sponsor(world: &World) {
