@@ -496,7 +496,7 @@ impl Register {
 
     /// Returns whether `key` may submit ledger operations. It must be the identity key of a member
     /// or an applicant. Members include those that are invited, leaving or excluded. An applicant
-    /// has asked to join, or is the subject of an open ballot to admit it, or is invited as a partner.
+    /// has asked to join, is the subject of an open ballot to admit it, or is invited as a partner.
     pub fn knows(&self, key: &PublicKey) -> bool {
         let id = MemberId::of(key);
         let is_newcomer = |ballot: &Ballot| ballot.motion.newcomer() == Some(key);

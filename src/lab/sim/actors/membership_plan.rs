@@ -169,10 +169,15 @@ impl MembershipPlan {
         let ledger = Ledger::genesis(genesis);
 
         // Below format 7, idle members would block the ballots.
-        let mut rng = Rng::new(options.seed, 26);
-        let may_idle = genesis.rules().has(Feature::EarnedVotes);
-        let machines = options.members..options.members + draw(options).1;
-        let idle = machines.filter(|_| may_idle && rng.per_mille(IDLE));
+        let mut idle = 0;
+        if genesis.rules().has(Feature::EarnedVotes) {
+            let mut rng = Rng::new(options.seed, 26);
+            for index in options.members..options.members + draw(options).1 {
+                if rng.per_mille(IDLE) {
+                    idle |= bit(index);
+                }
+            }
+        }
 
         Self {
             rng: Rng::new(options.seed, 13),
@@ -187,7 +192,7 @@ impl MembershipPlan {
                 .as_ref()
                 .map(|_| [bit(options.members) - 1, 0]),
             by_id,
-            idle: idle.fold(0, |set, index| set | bit(index)),
+            idle,
             earned: ledger
                 .register()
                 .members()
