@@ -575,6 +575,8 @@ test("a balance is a column that can be sorted, and shown for a month", async ()
   await assertAccessible(user, "balances");
   await user.visit("space/accounts?sort=-balance.eur", /B\s+40\s+40.*A\s+50\s+27/s);
   await user.visit("space/accounts?month=2026-12", /A\s+50\s+47\s+50/);
+  await put("moves/3", { account: "A", day: "2026-12-01", kind: "crate", quantity: 1 });
+  await user.sees(/A\s+50\s+47\s+49/);
   await user.visit("record/accounts/A", /Balance: eur\s+27/);
   await assertAccessible(user, "account-with-cells");
 });

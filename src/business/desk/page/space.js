@@ -387,7 +387,11 @@ export async function space({ subject, options, signal }) {
 
   const view = new SpaceView(found, new Query(found.name, options), signal);
   const element = view.build();
-  onChange(`space ${found.name}`, signal, () => view.refresh());
+  // A total changes when one of the records that it adds up does.
+  const sources = found.totals.flatMap(({ source }) => source ?? []);
+  for (const source of new Set([found.name, ...sources])) {
+    onChange(`space ${source}`, signal, () => view.refresh());
+  }
   if (mayCreate(found) && !found.has_hidden_fields)
     acceptSpreadsheets(found, signal, () => view.refresh());
   const saved = view.views.load().catch((error) => toast(messageOf(error), "warning"));

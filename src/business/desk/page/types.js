@@ -61,6 +61,7 @@
  * @property {string} [label]
  * @property {string} [unit]
  * @property {number} [places]
+ * @property {string} [source] The space whose records it adds up, unless it is a formula.
  * @property {string} [formula]
  * @property {boolean} has_months
  */
