@@ -364,6 +364,15 @@ pub trait Application: Send + Sync {
         self.reach(operation)
     }
 
+    /// Returns whether the valid `operation` only declines something, or takes back its signer's
+    /// earlier consent. A partner [without a sponsor](Signers::lacks_sponsor) may still sign such
+    /// an operation, because a sponsor could otherwise hold it to an offer by suspending it. The
+    /// answer decides a certified result, like that of [`Application::reach`].
+    fn is_withdrawal(&self, operation: &[u8]) -> bool {
+        let _ = operation;
+        false
+    }
+
     /// Returns whether members should provide `service`. The answer must not depend on the state.
     fn offers(&self, service: Service) -> bool {
         let _ = service;

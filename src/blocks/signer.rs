@@ -241,6 +241,15 @@ impl Signers {
         self.is_member(name) || self.newcomers.contains(name) || self.is_partner(name)
     }
 
+    /// Returns whether `signer` belongs to a partner whose sponsor has suspended it or has left.
+    pub fn lacks_sponsor(&self, signer: &Signer) -> bool {
+        let company = signer.account();
+        self.sponsors.sponsor_of(company).is_some_and(|sponsor| {
+            let has_left = !self.is_member(sponsor) && !self.newcomers.contains(sponsor);
+            has_left || self.sponsors.is_suspended(company)
+        })
+    }
+
     /// Returns the partners with their sponsors.
     pub fn sponsors(&self) -> &Sponsors {
         &self.sponsors

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Sponsors {
     by_partner: BTreeMap<String, String>,
     by_sponsor: BTreeMap<String, BTreeSet<String>>,
+    suspended: BTreeSet<String>,
 }
 
 impl Sponsors {
-    /// Adds `partner`, or moves it to another sponsor.
+    /// Adds `partner`, or moves it to another sponsor. It is then not suspended.
     pub fn set(&mut self, partner: &str, sponsor: &str) {
         self.remove(partner);
         self.by_partner.insert(partner.into(), sponsor.into());
@@ -20,6 +21,7 @@ impl Sponsors {
 
     /// Removes `partner`, if it is one.
     pub fn remove(&mut self, partner: &str) {
+        self.suspended.remove(partner);
         if let Some(sponsor) = self.by_partner.remove(partner)
             && let Some(own) = self.by_sponsor.get_mut(&sponsor)
         {
@@ -28,6 +30,16 @@ impl Sponsors {
                 self.by_sponsor.remove(&sponsor);
             }
         }
+    }
+
+    /// Records that the sponsor of `partner` has stopped its writes.
+    pub fn suspend(&mut self, partner: &str) {
+        self.suspended.insert(partner.into());
+    }
+
+    /// Returns whether the sponsor of `partner` has stopped its writes.
+    pub fn is_suspended(&self, partner: &str) -> bool {
+        self.suspended.contains(partner)
     }
 
     /// Returns whether the ledger has no partner.

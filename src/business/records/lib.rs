@@ -529,6 +529,14 @@ impl Application for Records {
         reach
     }
 
+    fn is_withdrawal(&self, operation: &[u8]) -> bool {
+        match Operation::from_bytes(operation) {
+            Ok(Operation::Reject(_) | Operation::CancelClosing(_)) => true,
+            Ok(Operation::AnswerRulebook(answer)) => !answer.is_approval,
+            Ok(_) | Err(_) => false,
+        }
+    }
+
     fn offers(&self, service: Service) -> bool {
         matches!(
             service,

@@ -24,7 +24,7 @@ pub mod upgrade;
 mod tests;
 
 use bytes::Bytes;
-use consortium_application::Application;
+use consortium_application::{Application, Reach};
 use consortium_blocks::{Feature, Signers};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, PublicKey};
@@ -54,7 +54,7 @@ pub trait StoredChain {
 ///
 /// From format 3, members order operations without checking them, because they cannot know which
 /// rules will apply. An invalid operation therefore fails here, and the application never sees it.
-/// The same goes for an operation that exceeds its signer's limit.
+/// The same goes for an operation that exceeds its signer's limit, or whose signer has no sponsor.
 pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let rules = block.signers.rules();
     let rejection = |(index, operation): (usize, &Bytes)| {
@@ -62,6 +62,11 @@ pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution 
             && application.check_under(rules, operation).is_err()
         {
             Some(Refusal::Malformed.code())
+        } else if block.signers.lacks_sponsor(block.signers.of(index))
+            && application.reach_under(rules, operation) != Reach::Nothing
+            && !application.is_withdrawal(operation)
+        {
+            Some(Refusal::NoSponsor.code())
         } else {
             let is_limited = exceeds_limit(application, &block.signers, index, operation);
             is_limited.then_some(LimitRefusal::Limited.code())

@@ -27,7 +27,7 @@ use super::names::{
     ALL_FIRST_CLIENTS_MAX, ALL_FURTHER_CLIENTS_MAX, CLIENTS_PER_MEMBER_MAX, FIRST_CLIENTS_MAX,
     Holder, Moment,
 };
-use super::partners::{Change, Context, PartnerAct, UNSPONSORED};
+use super::partners::{Change, Context, PartnerAct};
 use super::quotas::RETIRED_KEYS_MAX;
 use super::roster::{ApplicationBallot, Roster};
 use super::{
@@ -109,7 +109,7 @@ impl<'a> Draft<'a> {
             return Course::Settled(LimitRefusal::Limited.with(Bytes::new()));
         }
         if !is_own(operation) {
-            if self.lacks_sponsor(key) {
+            if self.is_new_partner(key) {
                 return rejected(Refusal::NoSponsor.into());
             }
             return Course::Application(operation.clone(), self.signer(key));
@@ -169,9 +169,9 @@ impl<'a> Draft<'a> {
         limit.is_some() && (is_own(operation) || is_new)
     }
 
-    /// Returns whether `key` belongs to a partner whose quota nobody bore at the start of the
-    /// block. The application knows the sponsors only as of then.
-    fn lacks_sponsor(&self, key: &PublicKey) -> bool {
+    /// Returns whether `key` belongs to a partner that has joined in this block. The application
+    /// knows the sponsors only as of the start of the block.
+    fn is_new_partner(&self, key: &PublicKey) -> bool {
         let (Some(roster), Some(before)) = (&self.drafted.roster, &self.register.roster) else {
             return false;
         };
@@ -179,12 +179,14 @@ impl<'a> Draft<'a> {
             .last
             .as_ref()
             .is_some_and(|last| last.key() == Some(key));
-        if is_checked || roster.names.partners.sponsors.is_empty() {
+        if is_checked || Arc::ptr_eq(roster, before) {
             return false;
         }
 
         let holder = roster.names.present.get(key);
-        holder.is_some_and(|holder| before.names.account(holder) == UNSPONSORED)
+        holder.is_some_and(|holder| {
+            holder.is_of_partner() && before.names.present.partner(&holder.member).is_none()
+        })
     }
 
     fn signer(&mut self, key: &PublicKey) -> Signer {

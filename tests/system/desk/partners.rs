@@ -260,8 +260,16 @@ fn partners_are_neither_monitored_nor_asked(world: &World) {
 
 fn a_partner_changes_its_sponsor(world: &World) {
     let sign = "submit set receipts/h01 received:=true --as h01";
+    let propose = "agreement propose --as h01 --with bob set receipts/h01 received:=true";
+    let offer = world.run("h01", propose);
     world.run("bob", "member suspend h01 --dir ledger/bob");
     world.fails("h01", sign, "no_sponsor");
+
+    // A suspension must not hold the partner to its offer.
+    world.run(
+        "h01",
+        &format!("agreement reject {} --as h01", offer.trim()),
+    );
 
     let change = "member sponsor h01 carol";
     world.fails(

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use consortium_api::{DryRun, Outcome, Problem, ProblemCode, Submitted};
 use consortium_application::code_name;
-use consortium_membership::register::LimitRefusal;
+use consortium_membership::register::{LimitRefusal, Refusal};
 use consortium_records::FieldError;
 
 use super::Content;
@@ -257,6 +257,9 @@ impl Error {
 pub(super) fn describe_rejection(code: u16, reason: &str) -> String {
     if code == LimitRefusal::Limited.code() {
         return LimitRefusal::Limited.to_string();
+    }
+    if let Some(refusal) = Refusal::of(code) {
+        return refusal.to_string();
     }
 
     let name = code_name(code).map_or_else(|| format!("code {code}"), str::to_owned);

@@ -32,7 +32,7 @@ use consortium_api::Submitted;
 use consortium_application::code_name;
 use consortium_client::entries;
 use consortium_documents::Flaw;
-use consortium_membership::register::LimitRefusal;
+use consortium_membership::register::{LimitRefusal, Refusal};
 use consortium_storage::ObjectsError;
 
 pub use self::store::describe;
@@ -194,6 +194,9 @@ impl Error {
 /// Describes a result of the application, or of the ledger's own check of the signer.
 fn describe_rejection(code: u16, reason: &str) -> String {
     if let Some(refusal) = LimitRefusal::of(code) {
+        return refusal.to_string();
+    }
+    if let Some(refusal) = Refusal::of(code) {
         return refusal.to_string();
     }
 

@@ -5,6 +5,8 @@
 use std::process::ExitCode;
 
 use consortium_api::{Finding, Health, HealthLevel, Standing};
+use consortium_datadir::partner::PartnerSettings;
+use consortium_procedures::partners;
 use futures_util::future::join_all;
 use serde::Serialize;
 
@@ -41,7 +43,9 @@ pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let answers = match Targets::find(common) {
         Ok(targets) => {
             let members = targets.members.iter();
-            join_all(members.map(|target| ask(common, &targets, target))).await
+            let mut answers = join_all(members.map(|target| ask(common, &targets, target))).await;
+            answers.extend(missing_sponsor(common, &targets).await.map(Err));
+            answers
         }
         Err(failure) => vec![Err(NoReport {
             level: HealthLevel::Unknown,
@@ -53,6 +57,26 @@ pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let verdict = Verdict::of(answers);
     Output::new(common).document(&verdict, Verdict::line)?;
     Ok(ExitCode::from(verdict.level.exit_code()))
+}
+
+/// Returns a warning if `--dir` is the directory of a partner that no member sponsors.
+async fn missing_sponsor(common: &Common, targets: &Targets) -> Option<NoReport> {
+    let name = PartnerSettings::load(common.dir.as_deref()?).ok()??.name;
+    let (_, entry) = partners::find(targets, &name).await.ok()?;
+    let standing = entry?.partner?;
+    if standing.sponsored {
+        return None;
+    }
+
+    Some(NoReport {
+        level: HealthLevel::Warning,
+        problem: format!(
+            "{name} cannot write, because {} has suspended it or has left. Ask a member to take \
+             it over with `consortium member sponsor`",
+            standing.sponsor
+        ),
+        findings: Vec::new(),
+    })
 }
 
 async fn ask(common: &Common, targets: &Targets, target: &Target) -> Result<Health, NoReport> {

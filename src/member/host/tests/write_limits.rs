@@ -3,7 +3,7 @@
 use consortium_application::{Application, Reach, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction, WriteLimit};
 use consortium_crypto::{Digest, SecretKey};
-use consortium_membership::register::{Act, Consent, LimitRefusal};
+use consortium_membership::register::{Act, Consent, LimitRefusal, PartnerAct, Refusal};
 use consortium_replica::{Answer, Decided, Ledger, Verdict};
 
 const ALICE: u8 = 0;
@@ -22,6 +22,10 @@ struct Member {
 
 impl Member {
     fn new(application: impl Application + 'static) -> Self {
+        Self::of(4, application)
+    }
+
+    fn of(version: u8, application: impl Application + 'static) -> Self {
         let founder = Founder {
             name: "alice".into(),
             identity: secret(ALICE).public(),
@@ -29,7 +33,7 @@ impl Member {
             address: String::new(),
         };
         let genesis = Genesis {
-            version: 4,
+            version,
             name: "test".into(),
             founded_us: 0,
             parameters: Parameters::default(),
@@ -111,6 +115,31 @@ fn a_limited_client_writes_only_under_its_prefixes_from_its_first_transaction() 
     assert_eq!(member.block(&puts), [0, 0, LIMITED, 0]);
     member.block(&[limit(None)]);
     assert_eq!(member.block(&puts), [0, 0, 0, 0]);
+}
+
+#[test]
+fn a_partner_writes_from_the_block_after_it_joins_and_only_reads_while_it_is_suspended() {
+    let mut member = Member::of(7, kv::Kv::new());
+    let act = |who: u8, act: PartnerAct| (who, Act::Partner(act).to_bytes());
+    let name = || "h".to_owned();
+    let unsponsored = Refusal::NoSponsor.code();
+
+    let invitation = PartnerAct::Invite {
+        name: name(),
+        key: secret(CLIENT).public(),
+        sponsor: "alice".into(),
+    };
+    let join = PartnerAct::Join { name: name() };
+    let first = [act(ALICE, invitation), act(CLIENT, join), put(CLIENT, "a")];
+    assert_eq!(member.block(&first), [0, 0, unsponsored]);
+
+    let get = kv::Operation::Get { key: b"a" }.to_bytes().expect("short");
+    let both = [put(CLIENT, "a"), (CLIENT, get)];
+    assert_eq!(member.block(&both), [0, 0]);
+    member.block(&[act(ALICE, PartnerAct::Suspend { name: name() })]);
+    assert_eq!(member.block(&both), [unsponsored, 0]);
+    member.block(&[act(ALICE, PartnerAct::Sponsor { name: name() })]);
+    assert_eq!(member.block(&both), [0, 0]);
 }
 
 #[test]

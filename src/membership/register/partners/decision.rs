@@ -135,7 +135,7 @@ impl<'a> Context<'a> {
                 if partners.sponsors.sponsor_of(&name) != Some(member.as_str()) {
                     return Err(Refusal::NoMember.into());
                 }
-                if partners.suspended.contains(&name) {
+                if partners.sponsors.is_suspended(&name) {
                     return Err(Refusal::NoChange.into());
                 }
                 Ok(Change::Suspend { name })
@@ -280,7 +280,7 @@ impl<'a> Context<'a> {
         let (_, partner) = self.names.present.partner(&name).ok_or(Refusal::NoMember)?;
 
         if partners.sponsors.sponsor_of(&name) == Some(sponsor.as_str()) {
-            if !partners.suspended.contains(&name) {
+            if !partners.sponsors.is_suspended(&name) {
                 return Err(Refusal::NoChange);
             }
             return Ok(Change::Sponsor { name, sponsor });

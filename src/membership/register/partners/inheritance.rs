@@ -97,7 +97,7 @@ impl Register {
             let partner = InheritedPartner {
                 key: *names.present.partner(name)?.0,
                 sponsor: sponsor.to_owned(),
-                is_suspended: own.suspended.contains(name),
+                is_suspended: own.sponsors.is_suspended(name),
             };
             Some((name.to_owned(), partner))
         });
@@ -133,7 +133,7 @@ impl Register {
             }
             names.add_partner(name, partner.key, &partner.sponsor, Moment::default());
             if partner.is_suspended {
-                names.partners.suspended.insert(name.clone());
+                Arc::make_mut(&mut names.partners.sponsors).suspend(name);
             }
         }
 

@@ -8,8 +8,8 @@
 //! Invariants:
 //! - Only a partner's own key or a ballot can give its name to another key. Tested by
 //!   `a_partners_key_changes_only_by_its_own_signature_or_by_a_ballot`.
-//! - A partner writes only while a member sponsors it, and keeps its name and keys without one.
-//!   Tested by `a_partner_writes_only_while_a_member_sponsors_it`.
+//! - A partner keeps its name and keys without a sponsor, and gets another only if both agree.
+//!   Tested by `a_partner_needs_a_sponsor_but_outlasts_it`.
 //! - No member can admit more than its share of partners. Tested by
 //!   `one_sponsor_cannot_take_the_room_of_the_others`.
 
@@ -68,7 +68,6 @@ pub(super) struct Partners {
     /// The application gets this with each block. [`Partners::encode`] stores it.
     #[serde(skip)]
     pub(super) sponsors: Arc<Sponsors>,
-    suspended: BTreeSet<String>,
     /// The member that each partner has asked to become its sponsor.
     asked: BTreeMap<String, String>,
     /// The sponsor in each open invitation, by the invited key and name.
@@ -106,20 +105,25 @@ impl Partners {
 
     fn remove(&mut self, name: &str) {
         Arc::make_mut(&mut self.sponsors).remove(name);
-        self.suspended.remove(name);
         self.asked.remove(name);
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        codec::encode(&(self, Vec::from_iter(self.sponsors.iter())))
+        let sponsors = self.sponsors.iter();
+        let entries = sponsors
+            .map(|(partner, sponsor)| (partner, sponsor, self.sponsors.is_suspended(partner)));
+        codec::encode(&(self, Vec::from_iter(entries)))
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let (mut partners, pairs): (Self, Vec<(String, String)>) =
+        let (mut partners, entries): (Self, Vec<(String, String, bool)>) =
             codec::decode(bytes, ENCODED_BYTES_MAX)?;
         let sponsors = Arc::make_mut(&mut partners.sponsors);
-        for (partner, sponsor) in &pairs {
-            sponsors.set(partner, sponsor);
+        for (partner, sponsor, is_suspended) in entries {
+            sponsors.set(&partner, &sponsor);
+            if is_suspended {
+                sponsors.suspend(&partner);
+            }
         }
         Ok(partners)
     }
@@ -130,7 +134,7 @@ impl Partners {
         for (partner, sponsor) in self.sponsors.iter() {
             let asked = self.asked.get(partner).map_or("", String::as_str);
             out.text(partner).text(sponsor).text(asked);
-            out.number(self.suspended.contains(partner).into());
+            out.number(self.sponsors.is_suspended(partner).into());
         }
 
         out.number(self.invited.len() as u64);
@@ -172,7 +176,7 @@ impl Names {
         if !holder.is_of_partner() {
             return holder.number;
         }
-        if self.partners.suspended.contains(&holder.member) {
+        if self.partners.sponsors.is_suspended(&holder.member) {
             return UNSPONSORED;
         }
 
@@ -258,11 +262,10 @@ impl Roster {
                 if partners.asked.get(&name) == Some(&sponsor) {
                     partners.asked.remove(&name);
                 }
-                partners.suspended.remove(&name);
                 Arc::make_mut(&mut partners.sponsors).set(&name, &sponsor);
             }
             Change::Suspend { name } => {
-                partners.suspended.insert(name);
+                Arc::make_mut(&mut partners.sponsors).suspend(&name);
             }
             Change::ReplaceKey { name, key } => {
                 let (keys, holder) = names.keys_of_partner(&name);

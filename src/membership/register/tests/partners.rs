@@ -1,6 +1,6 @@
 //! The companies without a vote: newcomers that have not caught up, and partners.
 
-use consortium_blocks::WriteLimit;
+use consortium_blocks::{Signers, WriteLimit};
 use consortium_crypto::{Domain, SecretKey};
 
 use super::super::names::Moment;
@@ -31,8 +31,20 @@ fn act(land: &mut Land, by: u16, act: PartnerAct) -> Result<(), Refusal> {
     run(land, by, &Act::Partner(act).to_bytes())
 }
 
+/// Returns whether a member would pass a write of this key to the application.
 fn write(land: &mut Land, by: u16) -> Result<(), Refusal> {
-    run(land, by, b"\x01")
+    run(land, by, b"\x01")?;
+
+    let register = &land.register;
+    let signers = Signers::new(Vec::new(), Arc::new(register.voters_names()));
+    let signer = register.signer(&secret(by).public(), land.height);
+    if signers
+        .with_partners(register.sponsors())
+        .lacks_sponsor(&signer)
+    {
+        return Err(Refusal::NoSponsor);
+    }
+    Ok(())
 }
 
 fn invite(land: &mut Land, sponsor: u16, name: &str, key: u16) -> Result<(), Refusal> {
@@ -239,7 +251,7 @@ fn a_partners_key_changes_only_by_its_own_signature_or_by_a_ballot() {
 }
 
 #[test]
-fn a_partner_writes_only_while_a_member_sponsors_it() {
+fn a_partner_needs_a_sponsor_but_outlasts_it() {
     let mut land = with_partner();
     let sponsor = || PartnerAct::Sponsor { name: "h".into() };
     let suspend = || PartnerAct::Suspend { name: "h".into() };
