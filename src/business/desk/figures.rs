@@ -201,11 +201,13 @@ impl ListFigures {
             let Some(figure) = space.figure(&column.name) else {
                 continue;
             };
-            match values.remove(&column.name).flatten() {
-                Some(digits) => {
+            match values.remove(&column.name) {
+                Some(Some(digits)) => {
                     fields.push((column.name.as_str().into(), Json::Number(digits.into())))
                 }
-                None => {
+                // The formula has no result, which is like an empty field.
+                None if self.by_key.is_some() => {}
+                Some(None) | None => {
                     let reason = self.why_unknown(figure, &row, space);
                     row.hidden_fields
                         .push(HiddenField::new(&column.name, reason));

@@ -5,7 +5,7 @@
 //! time. [`Space::figures_of`] then gives every interface the same names and digits.
 //!
 //! Invariants:
-//! - A figure that lacks an input has no value. Enforced by `value_of`.
+//! - A figure that lacks an input has no value. Enforced by `values_for`.
 //! - A formula has the value that a rule finds under its name. Tested by
 //!   `a_rule_sees_the_figure_that_a_reader_gets`.
 
@@ -26,6 +26,7 @@ use crate::tally::{Month, Tally};
 const COLUMNS_MAX: usize = 64;
 
 /// The name and the digits of each figure of a record. A figure has no digits if it is not known.
+/// A formula that has no result, for example because it divides by zero, is left out.
 pub type Figures = Vec<(String, Option<String>)>;
 
 /// A total, or a formula over the totals of its record.
@@ -42,7 +43,7 @@ pub struct Figure {
     pub places: Option<u8>,
     /// For each field that chooses one of its cells, the values that the rulebook lists.
     pub choices: Vec<Vec<String>>,
-    /// Whether it can be read up to a month.
+    /// Whether all its totals are kept per month, so that it can be read up to one.
     pub has_months: bool,
     /// The names of the sums and counts that it uses.
     pub totals: BTreeSet<String>,
@@ -119,6 +120,17 @@ impl Figure {
         columns
     }
 
+    /// Returns the figure's digits for these `values` of its names, unless its formula fails.
+    fn digits_for(&self, values: &Fields) -> Option<String> {
+        let Some(formula) = &self.formula else {
+            return values.get(&self.name).map(str::to_owned);
+        };
+        let Some(Scalar::Number(digits)) = formula.evaluate(values) else {
+            return None;
+        };
+        Some(padded(digits, self.places.unwrap_or(0)))
+    }
+
     /// Returns the cells that follow from the rulebook alone.
     fn listed_cells(&self) -> Vec<Vec<String>> {
         if self.choices.iter().map(Vec::len).product::<usize>() > COLUMNS_MAX {
@@ -147,7 +159,9 @@ impl Figure {
             if !value.is_empty() && value.chars().all(is_plain) {
                 name += value;
             } else {
-                name += &serde_json::Value::from(value.as_str()).to_string();
+                // The desk's parameters separate names with these two characters.
+                let quoted = serde_json::Value::from(value.as_str()).to_string();
+                name += &quoted.replace(':', "\\u003a").replace(',', "\\u002c");
             }
         }
         name
@@ -164,11 +178,8 @@ struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    fn value_of(&self, figure: &Figure, cell: &[String]) -> Option<String> {
-        let Some(formula) = &figure.formula else {
-            return self.total(&figure.name, cell);
-        };
-
+    /// Returns the value of each name that `figure` uses in one cell, if all are known.
+    fn values_for(&self, figure: &Figure, cell: &[String]) -> Option<Fields> {
         let mut values = Fields::parse(b"{}");
         for name in &figure.totals {
             values.set(name, &self.total(name, cell)?);
@@ -176,11 +187,7 @@ impl Inputs<'_> {
         for name in &figure.fields {
             values.set(name, self.fields.filled(name)?);
         }
-
-        let Some(Scalar::Number(digits)) = formula.evaluate(&values) else {
-            return None;
-        };
-        Some(padded(digits, figure.places.unwrap_or(0)))
+        Some(values)
     }
 
     fn total(&self, name: &str, cell: &[String]) -> Option<String> {
@@ -252,7 +259,14 @@ impl Space {
                 figures.push((figure.name.clone(), None));
             }
             for cell in cells {
-                figures.push((figure.name_of(&cell), inputs.value_of(figure, &cell)));
+                let name = figure.name_of(&cell);
+                let Some(values) = inputs.values_for(figure, &cell) else {
+                    figures.push((name, None));
+                    continue;
+                };
+                if let Some(digits) = figure.digits_for(&values) {
+                    figures.push((name, Some(digits)));
+                }
             }
         }
         figures

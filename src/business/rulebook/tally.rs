@@ -103,8 +103,8 @@ impl Tally {
         used.map(|(values, _)| values).collect()
     }
 
-    /// Returns the amount of one cell. A total ignores the `values` and the `month` unless it is
-    /// kept by them, so that a formula can add an opening balance or a limit to each cell.
+    /// Returns the amount of one cell. A total without cells ignores the `values`, so that a
+    /// formula can add it to each cell.
     pub(crate) fn units_of(
         &self,
         declared: &SpaceTotal,
@@ -121,8 +121,8 @@ impl Tally {
             return Some(0);
         };
         match month {
-            Some(month) if declared.month.is_some() => Some(cell.up_to(month)),
-            Some(_) | None => Some(cell.whole),
+            Some(month) => Some(cell.up_to(month)),
+            None => Some(cell.whole),
         }
     }
 }

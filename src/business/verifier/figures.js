@@ -81,7 +81,7 @@ const knownCells = (total, question) =>
 function figuresOf(name, { space, record, cells, month }) {
   const { node, inputs } = expand(name, space, { isFormula: true });
   const totals = inputs.flatMap(({ value }) => ("source" in value ? [value] : []));
-  if (month && !totals.some((total) => total.month)) return [];
+  if (month && !totals.every((total) => total.month)) return [];
 
   const divided = totals.filter(({ per }) => per.length > 0);
   const found = divided.flatMap((total) => [...(cells.get(total)?.keys() ?? [])]).sort(byBytes);
@@ -89,14 +89,25 @@ function figuresOf(name, { space, record, cells, month }) {
   if (all.size === 0 && totals.some((total) => !cells.get(total))) return [{ name, value: null }];
 
   const places = Math.max(...totals.map(placesOf));
-  return [...all].map((cell) => {
+  return [...all].flatMap((cell) => {
     const total = (/** @type {Total} */ used) =>
       (cells.get(used) ?? unknown()).get(used.per.length > 0 ? cell : "") ?? new Decimal(0);
     const key = text(space.prefix) ?? "";
     const write = { key, now: 0, height: 0, signers: [], record: () => record, total };
-    const amount = ifKnown(() => valueOf(node, write, "UTC0"));
-    const value = amount instanceof Decimal ? digitsOf(amount, places) : null;
-    return { name: name + suffixOf(cell), value };
+
+    /** @type {Figure} */
+    const figure = { name: name + suffixOf(cell), value: null };
+    const lacksField = inputs.some(({ value }) => !("source" in value) && !record.has(value.name));
+    if (lacksField || totals.some((used) => !cells.get(used))) return [figure];
+    try {
+      const amount = valueOf(node, write, "UTC0");
+      return amount instanceof Decimal ? [{ ...figure, value: digitsOf(amount, places) }] : [];
+    } catch (error) {
+      // A formula that fails, for example because it divides by zero, is left out.
+      if (error instanceof Failure) return [];
+      if (error instanceof Unknown) return [figure];
+      throw error;
+    }
   });
 }
 
@@ -115,5 +126,7 @@ function listedCells(total) {
 function suffixOf(cell) {
   const values = cell.split(SEPARATOR).slice(1);
   const isPlain = (/** @type {string} */ value) => /^[\p{Alphabetic}\p{N}_-]+$/u.test(value);
-  return values.map((value) => `.${isPlain(value) ? value : JSON.stringify(value)}`).join("");
+  const quoted = (/** @type {string} */ value) =>
+    JSON.stringify(value).replaceAll(":", "\\u003a").replaceAll(",", "\\u002c");
+  return values.map((value) => `.${isPlain(value) ? value : quoted(value)}`).join("");
 }

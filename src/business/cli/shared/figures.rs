@@ -183,8 +183,8 @@ impl Question<'_> {
 /// A record's key with the value in each column, unless that is not known.
 pub(crate) type GridRow<'a> = (&'a [u8], Vec<Option<&'a str>>);
 
-/// Returns the names of all figures, and a row for each record. A cell that only other records have
-/// is empty.
+/// Returns the names of all figures, and a row for each record. A figure that only other records
+/// have is empty.
 fn grid(listed: &[(Bytes, Figures)]) -> (Vec<&str>, Vec<GridRow<'_>>) {
     let mut names = Vec::new();
     for (name, _) in listed.iter().flat_map(|(_, figures)| figures) {

@@ -79,7 +79,7 @@ impl Selection {
     pub(crate) fn check_figure(&self, figure: &Figure) -> Result<(), String> {
         let name = &figure.name;
         if self.period != Period::All && !figure.has_months {
-            return Err(format!("no total in {name} is kept per month"));
+            return Err(format!("not every total in {name} is kept per month"));
         }
         if self.values.len() != figure.choices.len() {
             let indexes = "[VALUE]".repeat(figure.choices.len());
@@ -88,14 +88,10 @@ impl Selection {
         Ok(())
     }
 
-    /// Returns what this selects from a total in a formula. An opening balance has no month, so it
-    /// counts up to every month, but belongs to no single one.
+    /// Returns what this selects from a total in a formula, which may have no cells of its own.
     pub(crate) fn of_input(&self, declared: &SpaceTotal) -> Self {
         let mut selection = self.clone();
         selection.values.truncate(declared.per.len());
-        if declared.month.is_none() && matches!(self.period, Period::UpToMonth(_)) {
-            selection.period = Period::All;
-        }
         selection
     }
 

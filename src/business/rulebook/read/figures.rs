@@ -69,7 +69,7 @@ fn of_formula(name: &str, source: &str, space: &Space) -> Result<Figure, String>
         unit: None,
         places: Some(0),
         choices: Vec::new(),
-        has_months: false,
+        has_months: true,
         totals: BTreeSet::new(),
         fields: BTreeSet::new(),
         formula: None,
@@ -158,7 +158,8 @@ fn add_input(figure: &mut Figure, name: &str, space: &Space) -> Result<(), Strin
 
 fn add_total(figure: &mut Figure, declared: &SpaceTotal) -> Result<(), String> {
     figure.totals.insert(declared.name.clone());
-    figure.has_months |= declared.month.is_some();
+    // A total without months would add later records to the figure of an earlier month.
+    figure.has_months &= declared.month.is_some();
 
     if figure.choices.is_empty() {
         figure.choices.clone_from(&declared.choices);

@@ -15,7 +15,7 @@ fields.overdraft = "integer"
 rules.covered = '["eur", "crate"].all(k, available[k] >= 0)'
 
 [spaces.accounts.totals]
-opening = { sum = "openings.quantity", per = ["kind"] }
+opening = { sum = "openings.quantity", per = ["kind", "month(day)"] }
 received = { sum = "moves.quantity", by = "to", per = ["kind", "month(day)"] }
 sent = { sum = "moves.quantity", by = "from", per = ["kind", "month(day)"] }
 balance = "opening + received - sent"
@@ -26,6 +26,7 @@ due = "fees + fees"
 [spaces.openings]
 owner = "a"
 fields.account = { refers_to = "accounts" }
+fields.day = "date"
 fields.kind = { one_of = ["eur", "crate"] }
 fields.quantity = "integer"
 
@@ -51,7 +52,7 @@ fn figures(book: &Rulebook, month: Option<&str>, unknown: &str) -> String {
     let records = [
         (
             "openings/1",
-            r#"{"account":"A","kind":"eur","quantity":10}"#.to_owned(),
+            r#"{"account":"A","day":"2026-11-01","kind":"eur","quantity":10}"#.to_owned(),
         ),
         ("moves/1", moving("2026-12-31", 1)),
         ("moves/2", moving("2027-01-31", 2)),
@@ -98,17 +99,17 @@ fn a_reader_gets_each_cell_now_or_up_to_a_month_and_none_that_lacks_an_input() {
         (
             Some("2026-11"),
             "",
-            "sent.eur=0 balance.eur=10 available.eur=15",
+            "opening.eur=10 sent.eur=0 balance.eur=10 available.eur=15",
         ),
         (
             Some("2027-01"),
             "",
-            "sent.eur=3 balance.eur=7 available.eur=12",
+            "opening.eur=10 sent.eur=3 balance.eur=7 available.eur=12",
         ),
         (
             Some("2028-01"),
             "",
-            "sent.eur=7 balance.eur=3 available.eur=8",
+            "opening.eur=10 sent.eur=7 balance.eur=3 available.eur=8",
         ),
     ] {
         assert_eq!(figures(&book, month, unknown), expected, "{month:?}");
@@ -123,6 +124,30 @@ fn a_reader_gets_each_cell_now_or_up_to_a_month_and_none_that_lacks_an_input() {
     for text in ["2027-13", "2027-1", "+2027-01", "1949-12", "2027-01-31"] {
         assert!(text.parse::<Month>().is_err(), "{text}");
     }
+}
+
+#[test]
+fn a_formula_has_no_month_unless_all_its_totals_have() {
+    let text = POOL.replace("fees + fees", "sent - fees");
+    let book = parse(&text);
+    assert!(figures(&book, None, "").ends_with("due.eur=6.25"));
+    assert!(!figures(&book, Some("2026-12"), "").contains("due"));
+
+    let text = text.replace("available[k]", r#"due[k].upToMonth("2026-12")"#);
+    let error = Rulebook::parse(&text).unwrap_err().to_string();
+    assert!(error.contains("not every total in due"), "{error}");
+}
+
+#[test]
+fn a_formula_that_divides_by_zero_is_left_out_instead_of_being_unknown() {
+    let average = "round(fees / (overdraft - 5), 2)";
+    let book = parse(&POOL.replace("fees + fees", average));
+    assert!(figures(&book, None, "").ends_with("fees=0.75"));
+    assert!(figures(&book, None, "fees").ends_with("fees= due="));
+
+    let guarded = format!("overdraft == 5 ? 0 : {average}");
+    let book = parse(&POOL.replace("fees + fees", &guarded));
+    assert!(figures(&book, None, "").ends_with("due=0"));
 }
 
 #[test]
@@ -143,7 +168,7 @@ fn a_rule_sees_the_figure_that_a_reader_gets() {
         r#"{POOL}
         [case_state]
         accounts = {{ A = {{ overdraft = 5 }}, B = {{ overdraft = 0 }} }}
-        openings.1 = {{ account = "A", kind = "eur", quantity = 10 }}
+        openings.1 = {{ account = "A", day = "2026-11-01", kind = "eur", quantity = 10 }}
         [[spaces.moves.cases]]
         name = "the balance"
         {}

@@ -378,8 +378,8 @@ async fn define_view(
         let field = escape_literal(column);
         outputs.push(format!(
             "consortium.require_value_last((figures ->> {field})::numeric, {}, {field},
-                CASE WHEN figures ->> {field} IS NULL
-                    THEN 'The total is private, still being counted, or no longer declared.' END,
+                CASE WHEN figures -> {field} = 'null'
+                    THEN 'The total is private, or is still being counted.' END,
                 '') AS {}",
             escape_literal(&name),
             quoted(column)
