@@ -54,7 +54,7 @@ rules."only small bills are approved" = 'new.status != "approved" || new.total <
 [spaces.accounts]
 owner = "alice"
 sums = ["balance"]
-fields.opening = "integer"
+fields.opening = { type = "integer", fixed = true }
 totals.sent = { sum = "moves.quantity", per = ["kind", "month(day)"] }
 totals.balance = "opening - sent"
 

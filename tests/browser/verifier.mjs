@@ -50,7 +50,7 @@ rest = "total - discounted"
 
 [spaces.accounts]
 owner = "alice"
-fields.opening = "integer"
+fields.opening = { type = "integer", fixed = true }
 totals.sent = { sum = "moves.lines.quantity", per = ["kind", "month(day)"] }
 totals.balance = "opening - sent"
 totals.fees = { sum = "moves.fee", where.status = "due" }

@@ -43,7 +43,7 @@ pub struct Figure {
     pub places: Option<u8>,
     /// For each field that chooses one of its cells, the values that the rulebook lists.
     pub choices: Vec<Vec<String>>,
-    /// Whether all its totals are kept per month, so that it can be read up to one.
+    /// Whether it can be read up to a month, because its totals have months and its fields stay.
     pub has_months: bool,
     /// The names of the sums and counts that it uses.
     pub totals: BTreeSet<String>,

@@ -81,7 +81,8 @@ const knownCells = (total, question) =>
 function figuresOf(name, { space, record, cells, month }) {
   const { node, inputs } = expand(name, space, { isFormula: true });
   const totals = inputs.flatMap(({ value }) => ("source" in value ? [value] : []));
-  if (month && !totals.every((total) => total.month)) return [];
+  const hasMonths = inputs.every(({ value }) => ("source" in value ? value.month : value.isKept));
+  if (month && !hasMonths) return [];
 
   const divided = totals.filter(({ per }) => per.length > 0);
   const found = divided.flatMap((total) => [...(cells.get(total)?.keys() ?? [])]).sort(byBytes);

@@ -14,7 +14,7 @@ rules = { "no more is certified than was ordered" = 'certified <= sum' }
 
 [spaces.accounts]
 owner = "bob"
-fields.opening = "integer"
+fields.opening = { type = "integer", fixed = true }
 totals.sent = { sum = "moves.quantity", per = ["kind", "month(day)"] }
 totals.balance = "opening - sent"
 

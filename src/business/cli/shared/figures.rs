@@ -88,7 +88,10 @@ impl Question<'_> {
         // Every total of a mistyped key would be zero.
         let record = entries.read(key).await;
         if record.map_err(|error| self.explain(error))?.content == Content::Absent {
-            let what = format!("'{shown}' is absent");
+            let what = match self.at {
+                Some(moment) => format!("'{shown}' was absent at {moment}"),
+                None => format!("'{shown}' is absent"),
+            };
             return Err(Failure::refused(
                 ErrorName::Absent,
                 what,

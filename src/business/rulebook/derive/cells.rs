@@ -79,7 +79,10 @@ impl Selection {
     pub(crate) fn check_figure(&self, figure: &Figure) -> Result<(), String> {
         let name = &figure.name;
         if self.period != Period::All && !figure.has_months {
-            return Err(format!("not every total in {name} is kept per month"));
+            return Err(format!(
+                "{name} has no months, because it uses a total without them, or a field that is \
+                 not fixed"
+            ));
         }
         if self.values.len() != figure.choices.len() {
             let indexes = "[VALUE]".repeat(figure.choices.len());

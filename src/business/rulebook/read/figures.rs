@@ -148,6 +148,8 @@ fn add_input(figure: &mut Figure, name: &str, space: &Space) -> Result<(), Strin
             Some(declared.total.places())
         }
         None => {
+            // Only the present value of a field is read, so a change would reach back in time.
+            figure.has_months &= space.keeps(name);
             figure.fields.insert(name.into());
             places_of_field(name, space)?
         }

@@ -99,17 +99,17 @@ fn a_reader_gets_each_cell_now_or_up_to_a_month_and_none_that_lacks_an_input() {
         (
             Some("2026-11"),
             "",
-            "opening.eur=10 sent.eur=0 balance.eur=10 available.eur=15",
+            "opening.eur=10 sent.eur=0 balance.eur=10",
         ),
         (
             Some("2027-01"),
             "",
-            "opening.eur=10 sent.eur=3 balance.eur=7 available.eur=12",
+            "opening.eur=10 sent.eur=3 balance.eur=7",
         ),
         (
             Some("2028-01"),
             "",
-            "opening.eur=10 sent.eur=7 balance.eur=3 available.eur=8",
+            "opening.eur=10 sent.eur=7 balance.eur=3",
         ),
     ] {
         assert_eq!(figures(&book, month, unknown), expected, "{month:?}");
@@ -127,7 +127,14 @@ fn a_reader_gets_each_cell_now_or_up_to_a_month_and_none_that_lacks_an_input() {
 }
 
 #[test]
-fn a_formula_has_no_month_unless_all_its_totals_have() {
+fn a_formula_has_no_month_if_a_later_write_could_change_it() {
+    let fixed = POOL.replace(
+        r#"overdraft = "integer""#,
+        "overdraft = { type = 'integer', fixed = true }",
+    );
+    assert!(figures(&parse(&fixed), Some("2026-12"), "").ends_with("available.eur=14"));
+    assert!(!figures(&parse(POOL), Some("2026-12"), "").contains("available"));
+
     let text = POOL.replace("fees + fees", "sent - fees");
     let book = parse(&text);
     assert!(figures(&book, None, "").ends_with("due.eur=6.25"));
@@ -135,7 +142,7 @@ fn a_formula_has_no_month_unless_all_its_totals_have() {
 
     let text = text.replace("available[k]", r#"due[k].upToMonth("2026-12")"#);
     let error = Rulebook::parse(&text).unwrap_err().to_string();
-    assert!(error.contains("not every total in due"), "{error}");
+    assert!(error.contains("due has no months"), "{error}");
 }
 
 #[test]
