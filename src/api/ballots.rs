@@ -129,8 +129,9 @@ impl Ballots {
             all
         };
 
-        let has_vote =
-            |member: &&MemberEntry| matches!(&*member.status, "joining" | "caught_up" | "seated");
+        let has_vote = |member: &&MemberEntry| {
+            matches!(&*member.status, "joining" | "caught_up" | "seated") && !member.newcomer
+        };
         let ballot = |ballot: &BallotEntry| {
             let voters = membership
                 .members

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::is_signer_name;
 use consortium_records::unstable::DERIVED_MARK;
-use consortium_records::{Declarations, DeclaredFields, PARTS_FIELD};
+use consortium_records::{Declarations, DeclaredFields, PARTS_FIELD, Who};
 
 use crate::error::Error;
 use crate::field::{Field, Kind};
@@ -118,6 +118,17 @@ impl Rulebook {
     /// a group.
     pub fn members(&self) -> &BTreeSet<String> {
         &self.members
+    }
+
+    /// Returns the companies that the rules name as signers, directly or by one of their clients.
+    pub fn signing_companies(&self) -> BTreeSet<String> {
+        let rules = self
+            .spaces()
+            .iter()
+            .flat_map(|space| space.whole_rules.signers());
+        let signers = rules.flat_map(|(_, names)| names);
+        let company = |signer: &str| Some(signer.parse::<Who>().ok()?.member()?.to_owned());
+        signers.filter_map(company).collect()
     }
 
     /// Returns whether a field of the type `member` can name any company of the ledger, and not

@@ -84,6 +84,9 @@ impl Plan {
         // This release may be unable to read the text of a later one.
         let previous = replaces.as_ref().map(|old| Rulebook::parse(&old.text));
         let previous = previous.and_then(Result::ok);
+        if rules.has(Feature::Partners) {
+            companies::check_signers(records, &book, previous.as_ref())?;
+        }
 
         // A field can have been private in any of them, even if the latest does not declare it.
         let mut earlier_books = Vec::new();

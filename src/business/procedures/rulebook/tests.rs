@@ -372,6 +372,25 @@ async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader
 }
 
 #[tokio::test]
+async fn a_rule_cannot_name_a_signer_whose_name_any_member_could_take() {
+    let company = Company::start().await;
+    let member = company.member().await.name;
+    let records = Records::open(&company.ledger).await.unwrap();
+
+    for (signer, is_refused) in [("port", true), ("port/desk", true), (&*member, false)] {
+        let text = format!(
+            "edition = 2\n[spaces.a]\nowner = '{member}'\nrules.signs = 'signed(\"{signer}\")'\n"
+        );
+        let plan = Plan::of_text(&records, &text, None, Depth::Quick).await;
+        assert_eq!(
+            matches!(plan, Err(Error::Impossible { .. })),
+            is_refused,
+            "{plan:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined() {
     let company = Company::start().await;
     let member = company.member().await.name;
