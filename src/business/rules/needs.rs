@@ -1,15 +1,16 @@
-//! Finds the keys that the rules may read when a stored record is next changed or erased.
+//! Finds the keys that the rules may read when a stored record is next changed or erased, and the
+//! signers for which they may ask.
 //!
-//! Nobody knows that change, so conditions say nothing about which lookups it will reach. The
-//! search therefore visits every lookup, and builds its key from the record as it is. Closings
-//! depend on the result, so it must not change.
+//! Nobody knows that change, so conditions say nothing about which calls it will reach. The search
+//! therefore visits every call, and builds its argument from the record as it is. Closings depend
+//! on the result, so it must not change.
 
 use std::collections::BTreeSet;
 
 use crate::context::Context;
 use crate::evaluate::Evaluator;
 use crate::rejection::Failure;
-use crate::set::RuleSet;
+use crate::set::{Rule, RuleSet};
 use crate::steps::{LOOKUP, Steps};
 use crate::tree::{Node, Unary};
 use crate::value::{Scratch, Value};
@@ -24,24 +25,48 @@ impl RuleSet {
         is_final: bool,
         steps: &mut Steps,
     ) -> Option<BTreeSet<Vec<u8>>> {
+        let rules = self.rules().iter();
+        let rules = rules.filter(|rule| !is_final || rule.is_for_forget());
+        let lookups = [Unary::Get, Unary::After, Unary::Written];
+        self.arguments_of(&lookups, rules, context, steps)
+    }
+
+    /// Like [`RuleSet::needed_keys`], for the names that the rules about writes pass to `signed`.
+    pub fn needed_signers(
+        &self,
+        context: &mut dyn Context,
+        steps: &mut Steps,
+    ) -> Option<BTreeSet<Vec<u8>>> {
+        let rules = self.rules().iter().filter(|rule| !rule.is_for_forget());
+        self.arguments_of(&[Unary::Signed], rules, context, steps)
+    }
+
+    fn arguments_of<'r>(
+        &'r self,
+        functions: &[Unary],
+        rules: impl Iterator<Item = &'r Rule>,
+        context: &mut dyn Context,
+        steps: &mut Steps,
+    ) -> Option<BTreeSet<Vec<u8>>> {
         let Scratch(heap) = &mut Scratch::default();
         let mut search = Search {
             evaluator: Evaluator::new(&self.literals, self.revision(), context, steps, heap),
-            keys: BTreeSet::new(),
+            functions,
+            arguments: BTreeSet::new(),
         };
 
-        for rule in self.rules() {
-            if !is_final || rule.is_for_forget() {
-                search.visit(&rule.root).ok()?;
-            }
+        for rule in rules {
+            search.visit(&rule.root).ok()?;
         }
-        Some(search.keys)
+        Some(search.arguments)
     }
 }
 
+/// Collects the texts that are passed to some functions.
 struct Search<'a> {
     evaluator: Evaluator<'a>,
-    keys: BTreeSet<Vec<u8>>,
+    functions: &'a [Unary],
+    arguments: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> Search<'a> {
@@ -52,8 +77,10 @@ impl<'a> Search<'a> {
             return self.visit_loop(&parts[0], &parts[1]);
         }
 
-        if let Node::Unary(Unary::Get | Unary::After | Unary::Written, key) = node {
-            self.add_key(key)?;
+        if let Node::Unary(function, argument) = node
+            && self.functions.contains(function)
+        {
+            self.add(argument)?;
         }
         for child in node.children() {
             self.visit(child)?;
@@ -62,7 +89,7 @@ impl<'a> Search<'a> {
     }
 
     fn visit_loop(&mut self, collection: &'a Node, body: &'a Node) -> Result<(), Failure> {
-        if !self.has_lookup(body)? {
+        if !self.has_call(body)? {
             return Ok(());
         }
 
@@ -81,28 +108,28 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn has_lookup(&mut self, node: &Node) -> Result<bool, Failure> {
+    fn has_call(&mut self, node: &Node) -> Result<bool, Failure> {
         self.evaluator.steps.spend(1)?;
         for child in node.children() {
-            if self.has_lookup(child)? {
+            if self.has_call(child)? {
                 return Ok(true);
             }
         }
-        Ok(matches!(
-            node,
-            Node::Unary(Unary::Get | Unary::After | Unary::Written, _)
-        ))
+        Ok(matches!(node, Node::Unary(function, _) if self.functions.contains(function)))
     }
 
-    fn add_key(&mut self, key: &'a Node) -> Result<(), Failure> {
-        if let Node::Conditional(parts) = key {
-            self.add_key(&parts[1])?;
-            return self.add_key(&parts[2]);
+    fn add(&mut self, argument: &'a Node) -> Result<(), Failure> {
+        if let Node::Conditional(parts) = argument {
+            self.add(&parts[1])?;
+            return self.add(&parts[2]);
         }
 
-        if let Some(Value::String(text)) = self.value_of(key)? {
+        if let Some(Value::String(text)) = self.value_of(argument)? {
             self.evaluator.steps.spend_bytes(text.len())?;
-            if self.keys.insert(self.evaluator.heap.bytes(text).to_vec()) {
+            if self
+                .arguments
+                .insert(self.evaluator.heap.bytes(text).to_vec())
+            {
                 self.evaluator.steps.spend(LOOKUP + text.len() as u64 / 8)?;
             }
         }

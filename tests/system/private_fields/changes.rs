@@ -105,6 +105,7 @@ fn a_closed_record_can_be_erased(shell: &Shell) {
     assert_contains(&first, &["once the records are dropped"]);
     assert_lacks(&first, &["The rules of"]);
     close("bob");
+    close("alice");
     assert_contains(&close("carol"), &["jobs close the private fields"]);
     for company in ["alice", "bob", "carol", "alice"] {
         let lasting = "the private fields of invoices/old/ (by alice for alice, bob)";

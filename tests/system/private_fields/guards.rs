@@ -315,7 +315,7 @@ async fn a_rule_that_has_lost_a_value_does_not_pass() {
     assert_eq!(withheld.expect("a record").breach, None);
 
     ledger.run("forget invoices/1 --as alice");
-    for name in ["alice", "bob", "carol"] {
+    for name in ["alice", "bob", "carol"].repeat(2) {
         let line = format!("space close invoices/old/ --archive books-{name} --dir ledger/{name}");
         ledger.place.done(&Vec::from_iter(line.split(' ')));
     }

@@ -27,6 +27,15 @@ pub async fn closings(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<It
     })
     .await?;
 
+    // Only a voting member keeps books, so a frozen prefix waits for no other company.
+    let names = Vec::from_iter(members.iter().map(|member| member.name.clone()));
+    let signers = ledger.signers_named(&names).await?.signers;
+    let is_keeper = |name: &str| {
+        signers
+            .iter()
+            .any(|signer| signer.member == name && signer.has_vote())
+    };
+
     let mut dropped = BTreeMap::new();
     let query = Query::Closings(Range::of("")).limited(LIMIT_MAX);
     scan.each_page(query, |page| {
@@ -38,7 +47,9 @@ pub async fn closings(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<It
             }
 
             let confirmed = &closing.confirmations;
-            let missing = awaited(members, |name| confirmed.iter().all(|by| by.member != name));
+            let missing = awaited(members, |name| {
+                is_keeper(name) && confirmed.iter().all(|by| by.member != name)
+            });
             waiting.push((prefix, Item::new(Matter::Closing(closing), missing)));
         }
     })

@@ -1,15 +1,16 @@
 //! Executes the requests for closings and the consents to them, from format 7.
 //!
 //! `close` stores a request, and begins to examine the records (see `closing_examination`). That
-//! fixes their digest, and finds the companies that have written them. These and the owners then
-//! consent by naming the digest, and the last consent freezes the prefix. A consent does not count
-//! as a confirmation, so the records stay until each member has made its copy too.
+//! fixes their digest, and finds the companies that have written them or may have to sign their
+//! next change. These and the owners then consent by naming the digest, and the last consent
+//! freezes the prefix. A consent does not count as a confirmation, so the records stay until each
+//! member has made its copy too.
 //!
 //! The texts are part of certified results, so they must not change.
 //!
 //! Invariants:
 //! - A prefix is frozen with exactly the records whose digest each consent has named, unless the
-//!   members have voted for it, or only its owner has written there. Tested by
+//!   members have voted for it, or it concerns only its owner. Tested by
 //!   `transcripts_have_their_recorded_output`.
 
 use bytes::Bytes;

@@ -254,17 +254,51 @@ impl Step<'_, '_> {
             found.written_height = found.written_height.max(head.version.height);
         }
         self.await_signers(request, &head.version);
+        value.map_or(Ok(()), |value| {
+            self.await_next_signers(request, key, value, cost)
+        })
+    }
+
+    /// Awaits the companies whose signatures the rules may ask for in the record's next change,
+    /// such as a carrier that it names, but that has not written it yet.
+    fn await_next_signers(
+        &self,
+        request: &mut ClosingRequest,
+        key: &[u8],
+        value: &[u8],
+        cost: &mut Cost,
+    ) -> Result<(), Outcome> {
+        let Some(rules) = self.spaces.ruled.of(key) else {
+            return Ok(());
+        };
+        if follows_records(key) || self.is_final(key, value, cost) {
+            return Ok(());
+        }
+
+        let find =
+            |record: &mut dyn Context, steps: &mut Steps| rules.needed_signers(record, steps);
+        let Some(names) = self.search(key, value, &Changes::new(), cost, find) else {
+            let why = [b"the rules of record ", key, b" are too costly to examine"].concat();
+            return Err(refused(Code::Unmet, why));
+        };
+        for name in names.iter().filter_map(|name| str::from_utf8(name).ok()) {
+            self.await_company(request, member_of(name));
+        }
         Ok(())
     }
 
     fn await_signers(&self, request: &mut ClosingRequest, version: &Version) {
         for company in version.signers().map(member_of) {
-            let awaited = &mut request.awaited;
-            if let Err(index) = awaited.binary_search_by(|name| name.as_str().cmp(company))
-                && self.is_asked(company)
-            {
-                awaited.insert(index, company.to_owned());
-            }
+            self.await_company(request, company);
+        }
+    }
+
+    fn await_company(&self, request: &mut ClosingRequest, company: &str) {
+        let awaited = &mut request.awaited;
+        if let Err(index) = awaited.binary_search_by(|name| name.as_str().cmp(company))
+            && self.is_asked(company)
+        {
+            awaited.insert(index, company.to_owned());
         }
     }
 
@@ -403,13 +437,37 @@ impl Step<'_, '_> {
             return Needs::Keys(BTreeSet::new());
         };
 
+        let is_final = self.is_final(key, value, cost);
+        let find = |record: &mut dyn Context, steps: &mut Steps| {
+            rules.needed_keys(record, is_final, steps)
+        };
+        let keys = self.search(key, value, changes, cost, find);
+        keys.map_or(Needs::Unknown, Needs::Keys)
+    }
+
+    /// Returns whether the record `value` at `key`, which has rules, no longer has to change.
+    fn is_final(&self, key: &[u8], value: &[u8], cost: &mut Cost) -> bool {
         let space = self.spaces.of(key).expect("rules must have a space");
-        let mut is_final = space.rules.mode == Mode::Once;
-        if let Some(finished) = self.finished_when(key) {
-            cost.work += finished.work(value.len());
-            is_final |= finished.is_met_by(value);
+        if space.rules.mode == Mode::Once {
+            return true;
         }
 
+        let Some(finished) = self.finished_when(key) else {
+            return false;
+        };
+        cost.work += finished.work(value.len());
+        finished.is_met_by(value)
+    }
+
+    /// Calls `find` with the record `value` at `key` and its steps, and counts what that costs.
+    fn search<T>(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        changes: &Changes<'_>,
+        cost: &mut Cost,
+        find: impl FnOnce(&mut dyn Context, &mut Steps) -> T,
+    ) -> T {
         let mut record = Record {
             step: self,
             key,
@@ -419,10 +477,10 @@ impl Step<'_, '_> {
             work: 0,
         };
         let mut steps = Steps::up_to(2 * value.len().min(RECORD_STEP_BYTES_MAX), RECORD_STEPS);
-        let keys = rules.needed_keys(&mut record, is_final, &mut steps);
+        let found = find(&mut record, &mut steps);
         cost.steps += steps.used();
         cost.work += record.work;
-        keys.map_or(Needs::Unknown, Needs::Keys)
+        found
     }
 }
 

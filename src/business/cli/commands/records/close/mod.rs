@@ -35,7 +35,7 @@ use crate::shared::closing::{listing, subject};
 use crate::shared::effects;
 
 pub(crate) const HELP: &str = "\
-The owner of the space runs this once. Each company that has written there consents once, with this
+The owner of the space runs this once. Each company that this concerns consents once, with this
 command or at its desk, and any write before the last consent ends the request. The `archive` jobs
 do the rest, including private fields and documents. With the directory of a `dev` ledger and
 --archive, one run does everything. It is safe to interrupt and to repeat.
