@@ -1,5 +1,7 @@
 //! Balances are columns in lists, and can be read for the past and proved.
 
+use std::fs;
+
 use serde_json::{Value, json};
 
 use super::world::{Caller, World, problem, put, set};
@@ -99,4 +101,15 @@ async fn a_balance_is_listed_dated_and_proved() {
         let figures = &report["proof"]["pages"]["totals"]["figures"];
         assert_eq!(figures["balance.eur"], balance, "{report}");
     }
+
+    // Each page is valid by itself, so only the list of queries shows that one is missing.
+    let path = world.place.path("B.proof");
+    let whole = fs::read_to_string(&path).unwrap();
+    let (start, _) = whole.rsplit_once(",\n").unwrap();
+    fs::write(path, format!("{start}\n  ]\n}}\n")).unwrap();
+    let verify = "verify --genesis ledger/genesis.json --proof B.proof";
+    let output = world.command("bob", verify).output().unwrap();
+    assert!(!output.status.success());
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(printed.contains("lacks an answer"), "{printed}");
 }

@@ -8,6 +8,7 @@ use consortium_cli::shared::verification::proof::Proofs;
 use consortium_cli::shell::terminal;
 use consortium_client::entries::ProvedTotals;
 use consortium_client::{ClientError, PagesFile, ProofFile, ProvedAnswer};
+use consortium_records::unstable::TOTALS;
 use consortium_records::{Answer, Closing, Moment, Query};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -77,6 +78,11 @@ pub(super) fn fill(
     }
 
     let totals = ProvedTotals::of(&answers);
+    if totals.is_none() && answers.iter().any(|proved| names_month(&proved.query)) {
+        return Err(ClientError::Unproved {
+            reason: "this proof of totals lacks an answer, or needs a later release".into(),
+        });
+    }
     if let Some(totals) = &totals {
         sentences = vec![totals_text(totals, &answers[0].query, header)];
         tables = vec![figures_text(&totals.figures)];
@@ -92,6 +98,14 @@ pub(super) fn fill(
     };
     facts.add_to(report);
     Ok(())
+}
+
+/// Returns whether `query` is the one with which every proof of totals names its month.
+fn names_month(query: &Query) -> bool {
+    let Query::Get(key, _) = query else {
+        return false;
+    };
+    key.starts_with(format!("{TOTALS}month,").as_bytes())
 }
 
 /// States the figures that follow the report. `query` is the one for their record.
