@@ -2,41 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_rulebook::Rulebook;
 
-use super::Error;
 use super::sentences::{Section, Topic, list};
 use super::state::Records;
-
-/// Refuses a rule that newly names a signer whose company does not exist. Any member could admit a
-/// key of its own as a partner of that name, and then meet the rule alone.
-pub(super) fn check_signers(
-    records: &Records<'_>,
-    book: &Rulebook,
-    previous: Option<&Rulebook>,
-) -> Result<(), Error> {
-    let earlier = previous
-        .map(Rulebook::signing_companies)
-        .unwrap_or_default();
-    let mut unknown = &book.signing_companies() - &earlier;
-    unknown.retain(|company| !records.is_company(company));
-    if unknown.is_empty() {
-        return Ok(());
-    }
-
-    let reason = format!(
-        "a rule names the signer {}, but no company has that name, so any member could take it. \
-         Correct the name, or admit the company first",
-        list(&unknown, "and")
-    );
-    Err(Error::Impossible { reason })
-}
 
 /// Says whether `book` opens the spaces to partners, and which of its names nobody has yet.
 pub(super) fn section(
     records: &Records<'_>,
     book: &Rulebook,
     previous: Option<&Rulebook>,
+    rules: LedgerRules,
 ) -> Section {
     let mut section = Section::new("Companies");
     if book.has_partners() && !previous.is_some_and(Rulebook::has_partners) {
@@ -57,6 +34,21 @@ pub(super) fn section(
             list(&free, "or")
         );
         section.add(Topic::Warning, text);
+    }
+
+    // Any member could admit a key of its own under that name, and then meet the rule alone.
+    let earlier = previous
+        .map(Rulebook::signing_companies)
+        .unwrap_or_default();
+    let mut unknown = &signing - &earlier;
+    unknown.retain(|company| free.contains(company.as_str()));
+    if rules.has(Feature::Partners) && !unknown.is_empty() {
+        let text = format!(
+            "A rule names the signer {}, which is no company of the ledger. Correct the name, or \
+             admit the company first.",
+            list(&unknown, "and")
+        );
+        section.add(Topic::Obstacle, text);
     }
     section
 }

@@ -84,9 +84,6 @@ impl Plan {
         // This release may be unable to read the text of a later one.
         let previous = replaces.as_ref().map(|old| Rulebook::parse(&old.text));
         let previous = previous.and_then(Result::ok);
-        if rules.has(Feature::Partners) {
-            companies::check_signers(records, &book, previous.as_ref())?;
-        }
 
         // A field can have been private in any of them, even if the latest does not declare it.
         let mut earlier_books = Vec::new();
@@ -157,7 +154,7 @@ impl Plan {
         sections.push(protections::section(&declarations, in_effect.as_ref()));
         sections.push(derived::time_zone(&book, previous.as_ref()));
         sections.push(derived::without_pins(text, rules));
-        sections.push(companies::section(records, &book, previous.as_ref()));
+        sections.push(companies::section(records, &book, previous.as_ref(), rules));
         sections.push(labels::section(&book, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
 

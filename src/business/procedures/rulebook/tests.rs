@@ -382,11 +382,7 @@ async fn a_rule_cannot_name_a_signer_whose_name_any_member_could_take() {
             "edition = 2\n[spaces.a]\nowner = '{member}'\nrules.signs = 'signed(\"{signer}\")'\n"
         );
         let plan = Plan::of_text(&records, &text, None, Depth::Quick).await;
-        assert_eq!(
-            matches!(plan, Err(Error::Impossible { .. })),
-            is_refused,
-            "{plan:?}"
-        );
+        assert_eq!(plan.unwrap().obstacle().is_some(), is_refused, "{signer}");
     }
 }
 
