@@ -39,6 +39,12 @@ pub(super) fn fill(
     let rules = file.rules();
     let pages = PagesFile::from_json(file.short_text())?;
     let answers = pages.verify(rules)?;
+    let totals = ProvedTotals::of(&answers);
+    if totals.is_none() && answers.iter().any(|proved| names_month(&proved.query)) {
+        return Err(ClientError::Unproved {
+            reason: "this proof of totals lacks an answer, or needs a later release".into(),
+        });
+    }
 
     let first = pages.proof();
     let header = first.header();
@@ -77,12 +83,6 @@ pub(super) fn fill(
         );
     }
 
-    let totals = ProvedTotals::of(&answers);
-    if totals.is_none() && answers.iter().any(|proved| names_month(&proved.query)) {
-        return Err(ClientError::Unproved {
-            reason: "this proof of totals lacks an answer, or needs a later release".into(),
-        });
-    }
     if let Some(totals) = &totals {
         sentences = vec![totals_text(totals, &answers[0].query, header)];
         tables = vec![figures_text(&totals.figures)];
