@@ -84,30 +84,38 @@ impl World {
         key
     }
 
-    /// Admits a partner without starting any process.
-    async fn admit_directly(&self, number: u8) {
+    /// Admits every fourth of the remaining partners as the founder `index`, without starting any
+    /// process. They join one after another, because a busy machine cannot answer dozens of new
+    /// clients within the short timeout of their first request.
+    async fn admit_directly(&self, index: usize) {
         let text = fs::read_to_string(self.place.path("ledger/genesis.json")).unwrap();
         let genesis = Genesis::from_json(&text).unwrap();
-        let sponsor = FOUNDERS[usize::from(number) % FOUNDERS.len()];
-        let secret = SecretKey::from_seed([number; 32]);
-        let name = format!("h{number:02}");
-
-        let invitation = PartnerAct::Invite {
-            name: name.clone(),
-            key: secret.public(),
-            sponsor: sponsor.into(),
-        };
-        for (key, act) in [
-            (identity(&self.place, sponsor), invitation),
-            (secret, PartnerAct::Join { name }),
-        ] {
-            let apis = self.urls().map(|url| Api::new(&url).unwrap());
-            let transport = Arc::new(HttpTransport(apis.into()));
-            let trust = TrustRoot::of(&genesis).unwrap();
+        let apis = self.urls().map(|url| Api::new(&url).unwrap());
+        let trust = TrustRoot::of(&genesis).unwrap();
+        let client_of = |key: SecretKey| {
+            let transport = Arc::new(HttpTransport(apis.to_vec()));
             let options = Options::default();
-            let client = Client::new(transport, trust, &genesis.parameters, key, options);
-            let submitted = client.submit(Act::Partner(act).to_bytes().into(), Wait::Durable);
-            assert_eq!(submitted.await.unwrap().result.unwrap().code, 0);
+            Client::new(transport, trust.clone(), &genesis.parameters, key, options)
+        };
+
+        let sponsor = client_of(identity(&self.place, FOUNDERS[index]));
+        for number in (2..PARTNERS).skip(index).step_by(FOUNDERS.len()) {
+            let secret = SecretKey::from_seed([number; 32]);
+            let name = format!("h{number:02}");
+            let invitation = PartnerAct::Invite {
+                name: name.clone(),
+                key: secret.public(),
+                sponsor: FOUNDERS[index].into(),
+            };
+
+            let partner = client_of(secret);
+            for (client, act) in [
+                (&sponsor, invitation),
+                (&partner, PartnerAct::Join { name }),
+            ] {
+                let submitted = client.submit(Act::Partner(act).to_bytes().into(), Wait::Durable);
+                assert_eq!(submitted.await.unwrap().result.unwrap().code, 0);
+            }
         }
     }
 
@@ -144,7 +152,7 @@ async fn one_of_forty_partners_signs_a_receipt_at_its_desk_and_reads_only_its_ow
     // The partners come after the rulebook, and each needs only its sponsor.
     world.admit("h00", "alice");
     let other_key = world.admit("h01", "bob");
-    join_all((2..PARTNERS).map(|number| world.admit_directly(number))).await;
+    join_all((0..FOUNDERS.len()).map(|index| world.admit_directly(index))).await;
     let list = world.json("alice", "member list");
     assert_eq!(
         list["partners"].as_array().unwrap().len(),
@@ -260,7 +268,7 @@ fn partners_are_neither_monitored_nor_asked(world: &World) {
 
 fn a_partner_changes_its_sponsor(world: &World) {
     let sign = "submit set receipts/h01 received:=true --as h01";
-    let propose = "agreement propose --as h01 --with bob set receipts/h01 received:=true";
+    let propose = "agreement propose --as h01 --with alice set receipts/h01 received:=true";
     let offer = world.run("h01", propose);
     world.run("bob", "member suspend h01 --dir ledger/bob");
     world.fails("h01", sign, "no_sponsor");
