@@ -38,15 +38,16 @@ fn forgettable(count: usize, mut more: Value) -> Ledger {
 #[test]
 fn a_needed_record_in_a_later_batch_ends_the_request() {
     let mut ledger = Ledger::of(7, Records::new());
-    let rule = json!({"message": "known", "expression": "get('a/1/' + string(new)) != null"});
+    let rule = json!({"message": "known", "expression": "get('a/1/' + new) != null"});
     let reading = json!({"create_space": {"prefix": "b/", "writers": ["bob"], "rules": [rule]}});
     assert_eq!(ledger.says("alice", space("a/", &["alice"])), "done");
     assert_eq!(ledger.says("bob", reading), "done");
+    let long = json!("v".repeat(50_000)).to_string();
     for number in 0..30 {
-        let write = put(&format!("a/1/{number}"), &"v".repeat(50_000));
+        let write = put(&format!("a/1/{number}"), &long);
         assert_eq!(ledger.says("alice", write), "done");
     }
-    assert_eq!(ledger.says("bob", put("b/1", "7")), "done");
+    assert_eq!(ledger.says("bob", put("b/1", r#""7""#)), "done");
 
     let prefix = Bytes::from("a/1/");
     let close = Operation::Close(prefix.clone());
