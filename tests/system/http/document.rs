@@ -651,7 +651,7 @@ fn dry_runs(door: &mut Door) {
     assert!(problem["message"].to_string().contains("index 1"));
     assert_eq!(ask_all(&[&put; 33])["code"], "malformed");
 
-    for path in [path, "/v1/dry-runs"] {
+    for path in [path, "/v1/dry-runs", "/v1/used-ids"] {
         let request = door.client.post(format!("{}{path}", door.base)).body("{");
         assert_eq!(door.ask(path, "post", request)["code"], "malformed");
         let (status, told) = declared(&door.base, &format!("POST {path}"), 1 << 40);

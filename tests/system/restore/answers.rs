@@ -283,7 +283,7 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
 
     shell.save("rules.toml", r#""not too early" = 'height > 3'"#);
     alice("space create bids/ --writers alice --rules rules.toml --as alice");
-    shell.done("space close sales/2025/ --archive books --as alice --dir ledger");
+    shell.done("space close sales/2025/ --archive backup --as alice --dir ledger");
     alice("archive backup");
 
     let chain = genesis_in(shell, "ledger").chain();
