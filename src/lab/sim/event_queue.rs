@@ -5,8 +5,8 @@ use std::rc::Rc;
 pub(crate) use consortium_machine::simulation::Queue;
 use consortium_replica::{Command, Timer};
 
+use super::actors::bootstrap::BootstrapTimer;
 use super::actors::member::Leaving;
-use super::actors::state_sync::StateSyncTimer;
 use super::faults::newcomer_crashes::Step;
 use super::transport::Frame;
 
@@ -22,7 +22,7 @@ pub(crate) enum Happening {
     /// ignored if the timer has been set again since.
     Timer(usize, u64, Timer, u64),
     /// The same as `Timer`, for a member that is fetching a checkpoint.
-    StateSyncTimer(usize, u64, StateSyncTimer, u64),
+    BootstrapTimer(usize, u64, BootstrapTimer, u64),
     /// A sync of the log completes. The last number is how many records are then durable.
     Synced(usize, u64, usize),
     /// A Byzantine member releases an output that it delayed.
@@ -72,7 +72,7 @@ impl Happening {
         match self {
             Self::Frame(member, ..)
             | Self::Timer(member, ..)
-            | Self::StateSyncTimer(member, ..)
+            | Self::BootstrapTimer(member, ..)
             | Self::Synced(member, ..)
             | Self::Leave(member, ..)
             | Self::Wake(member, ..)

@@ -361,7 +361,7 @@ impl Setting {
                 .get(&n)
                 .map(|kind| villain::cast(*kind, self.seed, n)),
             running: None,
-            state_sync: None,
+            bootstrap: None,
             prefetched: None,
             served: 0,
             life: 0,

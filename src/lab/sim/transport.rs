@@ -212,10 +212,10 @@ impl World {
     /// Delivers a frame. An invalid frame is dropped, and is a violation if its sender is correct.
     pub(crate) fn arrive(&mut self, to: usize, life: u64, frame: &Frame) {
         let member = &self.members[to];
-        if member.state_sync.is_some() && member.life == life {
+        if member.bootstrap.is_some() && member.life == life {
             let from = self.members[frame.from].id;
             if let Some(message) = frame.message() {
-                self.on_state_sync_message(to, from, message);
+                self.on_bootstrap_message(to, from, message);
             }
             return;
         }

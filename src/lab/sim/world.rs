@@ -386,8 +386,8 @@ impl World {
                     self.input(member, Input::Timer(timer));
                 }
             }
-            Happening::StateSyncTimer(member, life, timer, number) => {
-                self.state_sync_timer(member, life, timer, number);
+            Happening::BootstrapTimer(member, life, timer, number) => {
+                self.bootstrap_timer(member, life, timer, number);
             }
             Happening::Synced(member, life, upto) => self.synced(member, life, upto),
             Happening::Leave(member, life, what) => self.leave_late(member, life, what),

@@ -1,6 +1,6 @@
 //! Checks that a member which has fetched a checkpoint goes on to follow the right chain.
 //!
-//! During state sync, a quorum signs a recent block for the member (the *anchor*). When the
+//! During the bootstrap, a quorum signs a recent block for the member (the *anchor*). When the
 //! member's own chain reaches that height, it must contain the same block.
 
 use consortium_blocks::Link;
@@ -9,7 +9,7 @@ use consortium_crypto::Digest;
 
 use crate::snapshots::Retention;
 
-/// Our chain differs from the one that a quorum signed during state sync.
+/// Our chain differs from the one that a quorum signed during the bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("our block {height} has digest {got}, but a quorum of its view signed {want}")]
 pub struct WrongChain {
@@ -18,12 +18,12 @@ pub struct WrongChain {
     want: Digest,
 }
 
-/// The block that a quorum signed during state sync. It is kept until our chain reaches it.
+/// The block that a quorum signed during the bootstrap. It is kept until our chain reaches it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Anchor(Option<Link>);
 
 impl Anchor {
-    /// Takes the quorum-signed block that state sync has stored, if there is one.
+    /// Takes the quorum-signed block that the bootstrap has stored, if there is one.
     pub fn new(stored: Option<Link>) -> Self {
         Self(stored)
     }

@@ -10,6 +10,7 @@
 //! crate is internal to the project, and is not part of its public API.
 
 pub mod anchor;
+pub mod bootstrap;
 pub mod caught_up;
 pub mod current_reads;
 pub mod links;
@@ -17,7 +18,6 @@ pub mod recovery;
 pub mod rotation;
 pub mod save_barrier;
 pub mod snapshots;
-pub mod state_sync;
 pub mod upgrade;
 
 #[cfg(test)]

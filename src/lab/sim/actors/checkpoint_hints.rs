@@ -233,6 +233,6 @@ impl World {
         }
 
         self.count("checkpoint hints followed");
-        self.restart_for_state_sync(index);
+        self.restart_for_bootstrap(index);
     }
 }

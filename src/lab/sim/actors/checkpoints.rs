@@ -142,11 +142,11 @@ impl World {
 
     fn server(&self, index: usize) -> Server<'_, Disk> {
         let member = &self.members[index];
-        let state_sync = member.state_sync.as_ref();
+        let bootstrap = member.bootstrap.as_ref();
         Server {
             stock: &member.disk,
             catalog: member.disk.snapshot_store.catalog(),
-            download: state_sync.and_then(|sync| sync.host.machine().gathering()),
+            download: bootstrap.and_then(|sync| sync.host.machine().gathering()),
             genesis: &self.ground.genesis,
         }
     }

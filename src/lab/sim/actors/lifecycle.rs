@@ -104,7 +104,7 @@ impl World {
         }
         member.clock.start();
         if let Some(local) = member.disk.snapshot_store.wanted {
-            return self.begin_state_sync(index, local);
+            return self.begin_bootstrap(index, local);
         }
 
         let now = member.clock.read(self.now);
@@ -216,8 +216,8 @@ impl World {
         }
 
         let other = self.members[other].id;
-        if self.members[index].state_sync.is_some() {
-            return self.drive_state_sync(index, |host, now| host.on_link(now, other, is_up));
+        if self.members[index].bootstrap.is_some() {
+            return self.drive_bootstrap(index, |host, now| host.on_link(now, other, is_up));
         }
         let command = if is_up {
             Command::Connected(other)
@@ -461,7 +461,7 @@ impl World {
             Event::Anchored(member, standing) => self.answer_anchor(index, member, *standing),
             Event::TooFar => {
                 self.count("bootstraps");
-                self.restart_for_state_sync(index);
+                self.restart_for_bootstrap(index);
             }
             Event::Shorter => self.on_shorter(index),
             Event::MakeKey(call) => self.make_key(index, call),

@@ -19,8 +19,8 @@ use consortium_host::upgrade::Upgrader;
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use consortium_replica::{Command, Consortium, Event, Lane, Message, PrefetchedBlocks, Timer};
 
+use super::bootstrap::Bootstrapping;
 use super::caught_up::Announcement;
-use super::state_sync::StateSync;
 use super::threshold_keys::Part;
 use crate::disks::keyring::Keyring;
 use crate::disks::log::Disk;
@@ -98,7 +98,7 @@ pub(crate) struct Member {
     /// `None` while the member is down or is fetching a checkpoint.
     pub(crate) running: Option<Running>,
     /// Present while the member is fetching a checkpoint.
-    pub(crate) state_sync: Option<StateSync>,
+    pub(crate) bootstrap: Option<Bootstrapping>,
     /// Blocks that were fetched together with a checkpoint and have not been applied yet.
     pub(crate) prefetched: Option<PrefetchedBlocks>,
     /// The number of snapshot bytes that this member has sent to bootstrapping members.
@@ -124,12 +124,12 @@ pub(crate) struct Member {
 impl Member {
     /// Returns whether the machine's process is running.
     pub(crate) fn is_up(&self) -> bool {
-        self.running.is_some() || self.state_sync.is_some()
+        self.running.is_some() || self.bootstrap.is_some()
     }
 
     /// Returns the height of the snapshot that the machine is downloading.
     pub(crate) fn download_height(&self) -> Option<Height> {
-        let download = self.state_sync.as_ref()?.host.machine().gathering()?;
+        let download = self.bootstrap.as_ref()?.host.machine().gathering()?;
         Some(download.taken().height)
     }
 

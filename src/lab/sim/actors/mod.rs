@@ -1,6 +1,7 @@
 //! The participants of a simulation run: members, clients, operators and bootstrapping members.
 
 pub(super) mod abuser;
+pub(super) mod bootstrap;
 pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;
 mod checkpoints;
@@ -14,7 +15,6 @@ mod overlays;
 pub(super) mod readers;
 #[cfg(test)]
 pub(super) mod sparse_links;
-pub(super) mod state_sync;
 pub(super) mod threshold_keys;
 pub(super) mod upgrades;
 pub(super) mod view_keys;

@@ -1,4 +1,4 @@
-//! The simulated files that contain a member's snapshots, chain of views and state sync progress.
+//! The simulated files with a member's snapshots, its chain of views and the progress of a bootstrap.
 //!
 //! Data that the real store writes atomically is durable here as soon as it is written, but fetched
 //! segments are durable only after a sync. What is stored and deleted is decided in `host`.
@@ -13,8 +13,8 @@ use consortium_bootstrap::{Held, Target};
 use consortium_checkpoint::{Leaf, Manifest, Page};
 use consortium_committee::{Certificate, Height, Taken, ViewId};
 use consortium_crypto::Digest;
+use consortium_host::bootstrap::Write;
 use consortium_host::snapshots::{Catalog, Proof, StoredSnapshot};
-use consortium_host::state_sync::Write;
 use consortium_replica::ledger::Base;
 use consortium_replica::snapshot::{CutError, Whole};
 use consortium_replica::{Block, Ledger};
@@ -34,7 +34,7 @@ pub(crate) struct SnapshotStore {
     steps: BTreeMap<ViewId, Step>,
     /// The member's own ledger height if it needs to fetch a checkpoint, or `None` if it does not.
     pub(crate) wanted: Option<Height>,
-    /// The recent block that the member must reach after state sync.
+    /// The recent block that the member must reach after the bootstrap.
     pub(crate) anchor: Option<Link>,
     target: Option<Box<Target>>,
     pages: Vec<Page>,
@@ -157,7 +157,7 @@ impl SnapshotStore {
         older
     }
 
-    /// Returns the data that an interrupted state sync had already stored, so that the next attempt
+    /// Returns the data that an interrupted bootstrap had already stored, so that the next attempt
     /// can reuse it.
     pub(crate) fn progress(&self) -> Held {
         let own = self.segments.keys().copied();
@@ -169,7 +169,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Carries out a write of state sync. `log_records` is the current length of the log.
+    /// Carries out a write of the bootstrap. `log_records` is the current length of the log.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Crashes members while they bootstrap from a snapshot, and checks that they resume without
 //! repeating work.
 //!
-//! A crash can happen between any two actions of state sync. After the restart,
+//! A crash can happen between any two actions of the bootstrap. After the restart,
 //! [`Regained`] records what the disk still contained. The oracle `resumption` reports a violation
 //! if the member requests or saves any of that data again.
 
@@ -11,7 +11,7 @@ use consortium_bootstrap::{self as bootstrap, Ask, Event, Held};
 use consortium_checkpoint::Assembler;
 use consortium_committee::ViewId;
 use consortium_crypto::Digest;
-use consortium_host::state_sync::{Action, Write};
+use consortium_host::bootstrap::{Action, Write};
 use consortium_replica::Message;
 
 use super::Fault;

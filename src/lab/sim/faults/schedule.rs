@@ -285,7 +285,7 @@ impl World {
     fn take_down(&mut self, index: usize) -> bool {
         let member = &mut self.members[index];
         member.paused = None;
-        let was_syncing = member.state_sync.take().is_some();
+        let was_syncing = member.bootstrap.take().is_some();
         member.prefetched = None;
         if member.stop().is_none() && !was_syncing {
             return false;

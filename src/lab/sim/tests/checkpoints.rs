@@ -111,7 +111,7 @@ fn sixteen_newcomers_at_once_go_on_from_a_snapshot_and_burden_every_server_alike
     };
     for _ in 0..2_000 {
         world.run_for(100_000);
-        let syncing = world.members.iter().filter(|one| one.state_sync.is_some());
+        let syncing = world.members.iter().filter(|one| one.bootstrap.is_some());
         most = most.max(syncing.count());
         let has_come = world.newcomer_group.present == before + 16;
         if has_come && newcomer_group(&world).all(|index| is_whole(&world, index)) {
@@ -168,7 +168,7 @@ fn a_newcomer_that_asks_for_what_its_disk_gave_back_is_found() {
     });
     let member = &world.members[newcomer.expect("somebody gathers")];
     let gathering = member
-        .state_sync
+        .bootstrap
         .as_ref()
         .and_then(|one| one.host.machine().gathering());
     let held = member.disk.snapshot_store.progress();

@@ -2,7 +2,7 @@
 //!
 //! A Byzantine member chooses one kind of lie for each bootstrapping member, and keeps telling that
 //! lie until the victim restarts. Each lie is counted in the report under its name. The oracles are
-//! in `actors::state_sync`.
+//! in `actors::bootstrap`.
 
 use std::collections::BTreeMap;
 

@@ -501,7 +501,7 @@ pub fn forget_steps(store: &SnapshotStore, first: ViewId) -> Result<(), Snapshot
     Ok(())
 }
 
-/// During state sync, the snapshot store is all that a member can serve.
+/// During the bootstrap, the snapshot store is all that a member can serve.
 impl Stock for SnapshotStore {
     type Error = SnapshotStoreError;
 

@@ -36,7 +36,7 @@ use consortium_storage::{
 
 use self::log_scan::{discard_up_to, read_log};
 use self::restore_snapshot::{RestoreSnapshotError, clear_tables, restore_snapshot};
-use super::sync::state_sync;
+use super::sync::bootstrap;
 use crate::status::progress::Progress;
 
 /// The inputs of recovery.
@@ -345,7 +345,7 @@ fn restore_failed(data: &Path, local: Height, why: RestoreSnapshotError) -> Node
         return why.into();
     }
 
-    match state_sync::want(data, local) {
+    match bootstrap::want(data, local) {
         Ok(()) => NodeError::Snapshot {
             reason: format!("{why}; the next start fetches it again"),
         },
@@ -481,7 +481,7 @@ mod tests {
         let (data, local) = (folder.path(), Height(7));
         let ended = restore_failed(data, local, RestoreSnapshotError::Ended);
         assert!(matches!(ended, NodeError::Ended), "{ended}");
-        assert_eq!(state_sync::wanted(data).expect("it can be read"), None);
+        assert_eq!(bootstrap::wanted(data).expect("it can be read"), None);
         let full = TableError::Engine {
             engine: "redb",
             act: "commit",
@@ -489,7 +489,7 @@ mod tests {
         };
         let told = restore_failed(data, local, full.into()).to_string();
         assert!(told.contains("no space left"), "{told}");
-        assert_eq!(state_sync::wanted(data).expect("it can be read"), None);
+        assert_eq!(bootstrap::wanted(data).expect("it can be read"), None);
         let damaged = TableError::Damaged {
             place: "tables".into(),
             what: "it is cut off".into(),
@@ -498,7 +498,7 @@ mod tests {
         for said in ["it is cut off", "the next start fetches it again"] {
             assert!(told.contains(said), "'{said}' is not in: {told}");
         }
-        let wanted = state_sync::wanted(data).expect("it can be read");
+        let wanted = bootstrap::wanted(data).expect("it can be read");
         assert_eq!(wanted, Some(local));
     }
 }

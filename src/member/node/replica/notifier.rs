@@ -20,7 +20,7 @@ use consortium_replica::{Applied, Event};
 use super::driver::offer;
 use crate::intake::pending_replies::PendingReplies;
 use crate::status::SharedStatus;
-use crate::sync::state_sync;
+use crate::sync::bootstrap;
 use crate::threads::messages::{CheckpointWork, KeyWork, News, TableNote};
 
 /// The state of the notifier.
@@ -84,10 +84,10 @@ impl Notifier {
     }
 
     /// Restarts the member, and arranges for the next start to fetch a checkpoint.
-    fn restart_for_state_sync(&self) {
+    fn restart_for_bootstrap(&self) {
         let local = self.shared_status.newest_certified();
         let local = local.map_or(Height(0), |held| held.header.height);
-        match state_sync::want(&self.data, local) {
+        match bootstrap::want(&self.data, local) {
             Ok(()) => self.shared_status.restart(),
             Err(error) => self.shared_status.fail(error),
         }
@@ -100,7 +100,7 @@ impl Notifier {
             .anchor
             .on_block(applied.block.header.height, applied.digest)
         {
-            Ok(true) => state_sync::forget_anchor(&self.data),
+            Ok(true) => bootstrap::forget_anchor(&self.data),
             Ok(false) => {}
             Err(error) => self.shared_status.fail(error),
         }
@@ -174,14 +174,14 @@ impl Notifier {
                 tracing::warn!(
                     "the other members have pruned the blocks that we need; fetching a checkpoint"
                 );
-                self.restart_for_state_sync();
+                self.restart_for_bootstrap();
             }
             Event::Shorter if !self.anchor.allows_skipping(self.retention) => {}
             Event::Shorter => {
                 tracing::info!(
                     "fetching a checkpoint, because it is smaller than the missing blocks"
                 );
-                self.restart_for_state_sync();
+                self.restart_for_bootstrap();
             }
             Event::Resaved(before, held) => {
                 self.notes.push(TableNote::Resaved(before, held));
@@ -199,7 +199,7 @@ impl Notifier {
 /// If our chain reached that height before the restart, our block is compared with the anchor now,
 /// before any vote is sent. Fails with [`NodeError::Snapshot`] if it differs.
 pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Anchor, NodeError> {
-    let mut anchor = Anchor::new(state_sync::anchor(data)?);
+    let mut anchor = Anchor::new(bootstrap::anchor(data)?);
     if let Some(height) = anchor.height()
         && let Some(block) = index.block_at(height).map_err(ReplayError::from)?
     {
@@ -207,7 +207,7 @@ pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Anchor, NodeError> {
         compared.map_err(|error| NodeError::Snapshot {
             reason: error.to_string(),
         })?;
-        state_sync::forget_anchor(data);
+        bootstrap::forget_anchor(data);
     }
     Ok(anchor)
 }

@@ -52,7 +52,7 @@ use super::overlay::prepare;
 use super::recovery::Recovered;
 use super::replica::checkpointer::fits_checkpoints;
 use super::status::SharedStatus;
-use super::sync::state_sync::{self, Setup};
+use super::sync::bootstrap::{self, Setup};
 use crate::status::progress::Progress;
 use crate::threads::messages::ToReplica;
 use crate::threads::wakeup::WakingSender;
@@ -120,7 +120,7 @@ impl Node {
     pub fn prefer_checkpoint(options: &Options) -> Result<(), NodeError> {
         let files = MemberFiles::open(options)?;
         if is_new(&files) {
-            state_sync::want(files.store.dir(), Height(0))?;
+            bootstrap::want(files.store.dir(), Height(0))?;
         }
         Ok(())
     }
@@ -246,7 +246,7 @@ fn catch_up(
     progress: &Progress,
 ) -> Result<Option<PrefetchedBlocks>, NodeError> {
     let data = files.store.dir();
-    if state_sync::wanted(data)?.is_none() {
+    if bootstrap::wanted(data)?.is_none() {
         if options.config.pin.is_none() || !is_new(files) {
             return Ok(None);
         }
@@ -255,7 +255,7 @@ fn catch_up(
         // verifies the committee changes from genesis up to that block. If the member simply
         // fetched blocks in order, it could follow a forged chain and notice only when it reached
         // the pinned view.
-        state_sync::want(data, Height(0))?;
+        bootstrap::want(data, Height(0))?;
     }
 
     let listen = match &options.p2p {
@@ -275,7 +275,7 @@ fn catch_up(
         |newcomer: &NewcomerOverlay| prepare(&options.dir, &options.config, newcomer.overlay());
     let prepared = overlay.as_ref().map(prepare).transpose()?;
 
-    state_sync::run(Setup {
+    bootstrap::run(Setup {
         data,
         genesis: &files.genesis,
         identity: &files.identity,

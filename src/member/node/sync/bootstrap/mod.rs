@@ -1,10 +1,10 @@
-//! Runs `host::state_sync` with a real network and disk, to fetch a checkpoint.
+//! Runs `host::bootstrap` with a real network and disk, to fetch a checkpoint.
 //!
 //! This happens during startup, before the replica exists. The view chain, the segments and the
 //! checkpoint's proof go to the snapshot store. Meanwhile the member serves other new members.
 //!
 //! The directory `bootstrap/` has three main files. `wanted` contains our own height and exists
-//! until state sync is complete. `target` describes the snapshot being fetched. `anchor` identifies
+//! until the bootstrap is complete. `target` describes the snapshot being fetched. `anchor` identifies
 //! the recent block that our chain must reach.
 
 mod files;
@@ -30,8 +30,8 @@ use consortium_datadir::contacts::Contacts;
 use consortium_datadir::error::{NodeError, RootError};
 use consortium_datadir::store::BOOTSTRAP;
 use consortium_datadir::store::snapshot_store::{self, SnapshotStore};
+use consortium_host::bootstrap::{Action, Bootstrapping, SyncError, Timer, Write};
 use consortium_host::snapshots::Server;
-use consortium_host::state_sync::{Action, StateSync, SyncError, Timer, Write};
 use consortium_net::{self as net, Inbound, Net};
 use consortium_overlays::Notice;
 use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
@@ -120,7 +120,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
     let ended = thread::scope(|scope| {
         let mut driver = Driver {
             flusher: Some(PackFlusher::start(scope, snapshot_store.packs())),
-            state_sync: StateSync::new(machine, overlay, local, Verifier::ed25519()),
+            bootstrap: Bootstrapping::new(machine, overlay, local, Verifier::ed25519()),
             timers: Timers::new(),
             clock: Clock::start(),
             net: &net,
@@ -140,7 +140,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
 
         let ended = driver.run(prepared.notices, &received);
         driver.stop_flusher().and(ended)?;
-        Ok(driver.state_sync.into_prefetched())
+        Ok(driver.bootstrap.into_prefetched())
     });
 
     drop(received); // Unblock any network thread that is waiting for room.
@@ -183,7 +183,7 @@ enum Arrival {
 struct Driver<'a> {
     /// The background sync thread, until all segments have arrived.
     flusher: Option<PackFlusher<'a>>,
-    state_sync: StateSync,
+    bootstrap: Bootstrapping,
     timers: Timers<Timer>,
     clock: Clock,
     net: &'a Net,
@@ -211,16 +211,16 @@ impl Driver<'_> {
         self.report_progress();
 
         for notice in notices {
-            self.state_sync
+            self.bootstrap
                 .tell_overlay(self.clock.now(), Command::Notice(notice));
         }
-        self.state_sync.start(self.clock.now());
+        self.bootstrap.start(self.clock.now());
 
         loop {
             let now = self.clock.now();
             self.carry_out()?;
             while let Some(timer) = self.timers.due(now) {
-                self.state_sync.on_timer(self.clock.now(), timer);
+                self.bootstrap.on_timer(self.clock.now(), timer);
                 self.carry_out()?;
             }
 
@@ -237,11 +237,11 @@ impl Driver<'_> {
             match received.recv_timeout(wait.min(LOOK_EVERY)) {
                 Ok(Arrival::Link(net::Event::Up(peer))) => {
                     self.check_overlay(MemberId(peer));
-                    self.state_sync
+                    self.bootstrap
                         .on_link(self.clock.now(), MemberId(peer), true);
                 }
                 Ok(Arrival::Link(net::Event::Down(peer))) => {
-                    self.state_sync
+                    self.bootstrap
                         .on_link(self.clock.now(), MemberId(peer), false);
                 }
                 Ok(Arrival::Frame(frame)) => self.on_frame(&frame),
@@ -263,7 +263,7 @@ impl Driver<'_> {
         } else if let Ok(message) = codec::decode(&frame.payload, ENCODED_BYTES_MAX)
             && (!matches!(message, Message::Overlay(_)) || self.check_overlay(from))
         {
-            self.state_sync.on_message(self.clock.now(), from, message);
+            self.bootstrap.on_message(self.clock.now(), from, message);
         }
     }
 
@@ -271,7 +271,7 @@ impl Driver<'_> {
     /// our overlay.
     fn check_overlay(&mut self, member: MemberId) -> bool {
         let shares = self.net.shares_overlay(&member.0);
-        self.state_sync
+        self.bootstrap
             .tell_overlay(self.clock.now(), Command::Shares(member, shares));
         shares
     }
@@ -288,7 +288,7 @@ impl Driver<'_> {
 
         let now = self.clock.now();
         let stock = self.snapshot_store;
-        while let Some(action) = self.state_sync.next_action(now, stock).map_err(failed)? {
+        while let Some(action) = self.bootstrap.next_action(now, stock).map_err(failed)? {
             match action {
                 Action::Write(write) => self.write(write)?,
                 Action::Send(to, message) => drop(self.send(to, &message)),
@@ -326,7 +326,7 @@ impl Driver<'_> {
                 snapshot_store::certify(store, &proof)?;
                 let height = proof.body.height;
                 let bytes = proof.body.bytes;
-                let tally = self.state_sync.machine().tally();
+                let tally = self.bootstrap.machine().tally();
                 tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");
             }
             Write::Anchor(link) => write_sealed(folder, ANCHOR, &codec::encode(&link))?,
@@ -351,7 +351,7 @@ impl Driver<'_> {
         let server = Server {
             stock: self.snapshot_store,
             catalog: &self.snapshot_store.catalog(),
-            download: self.state_sync.machine().gathering(),
+            download: self.bootstrap.machine().gathering(),
             genesis: self.genesis,
         };
         let answers = snapshot_source::answer(&server, ask).into_iter();
@@ -363,7 +363,7 @@ impl Driver<'_> {
     /// Sends a message, and returns the number of bytes that count towards the receiver's quota.
     fn send(&self, to: MemberId, message: &Message) -> usize {
         if matches!(message, Message::Overlay(_))
-            && let Some(overlay) = self.state_sync.overlay()
+            && let Some(overlay) = self.bootstrap.overlay()
         {
             send_overlay(
                 self.net,
@@ -444,7 +444,7 @@ impl Driver<'_> {
         let mut peers = BTreeMap::new();
 
         // The saved list is used until we have verified a view that began after it was made.
-        let opening = self.state_sync.machine().views().newest().view.opening();
+        let opening = self.bootstrap.machine().views().newest().view.opening();
         let saved = self
             .saved_contacts
             .iter()
@@ -479,10 +479,10 @@ impl Driver<'_> {
 
     /// Updates the progress, and logs it periodically.
     fn report_progress(&mut self) {
-        let view = self.state_sync.machine().views().newest().view.id();
+        let view = self.bootstrap.machine().views().newest().view.id();
         self.progress.note(|told| told.view = Some(view));
 
-        let Some(assembler) = self.state_sync.machine().gathering() else {
+        let Some(assembler) = self.bootstrap.machine().gathering() else {
             return;
         };
         self.progress.gathered(assembler);

@@ -1,16 +1,16 @@
-//! Fetches a checkpoint from the other members (state sync), before the replica exists.
+//! Fetches a checkpoint from the other members (a bootstrap), before the replica exists.
 //!
-//! [`StateSync`] combines three parts: the bootstrap state machine, the gossip overlay, which
+//! [`Bootstrapping`] combines three parts: the bootstrap state machine, the gossip overlay, which
 //! suggests peers to download from, and the prefetching of the blocks above the snapshot. The
-//! caller passes in an input, and then calls [`StateSync::next_action`] until no action is left. It
-//! must finish each action before it asks for the next one.
+//! caller passes in an input, and then calls [`Bootstrapping::next_action`] until no action is left.
+//! It must finish each action before it asks for the next one.
 //!
 //! Invariants:
 //! - The member may crash between any two actions, and then resumes from the data on disk. Tested
 //!   by `newcomers_that_go_down_at_every_step_resume`.
 //! - A snapshot is verified first, then added to the catalog, and only then given its proof.
 //!   Enforced by `on_event`.
-//! - The marker that requests state sync is deleted last, when everything else is durable. Enforced
+//! - The marker that requests a bootstrap is deleted last, when everything else is durable. Enforced
 //!   by `finish`.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -29,7 +29,7 @@ use consortium_replica::{HearError, Message, PrefetchedBlocks};
 
 use crate::snapshots::{Proof, Stock};
 
-/// A timer of state sync.
+/// A timer of the bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
     /// A timer of the bootstrap state machine.
@@ -75,11 +75,11 @@ pub enum Write {
     Proof(Box<Proof>),
     /// Store the recent block that our chain must reach (see [`crate::anchor`]).
     Anchor(Link),
-    /// Delete the marker that says that a checkpoint must be fetched. This completes state sync.
+    /// Delete the marker that says that a checkpoint must be fetched. This completes the bootstrap.
     Finish,
 }
 
-/// The reason why state sync cannot continue.
+/// The reason why the bootstrap cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError<E> {
     /// A stored reconfiguration block could not be read.
@@ -99,8 +99,8 @@ pub enum SyncError<E> {
     },
 }
 
-/// A state sync in progress.
-pub struct StateSync {
+/// A bootstrap in progress.
+pub struct Bootstrapping {
     machine: Bootstrap,
     overlay: Option<NewcomerOverlay>,
     /// The height of our own ledger.
@@ -116,7 +116,7 @@ pub struct StateSync {
     actions: VecDeque<Action>,
 }
 
-impl StateSync {
+impl Bootstrapping {
     /// Prepares to run a bootstrap machine, which must have been created with the same ledger
     /// height (`local`) and verifier. `overlay` is `None` if the member uses plain broadcast.
     pub fn new(
@@ -152,7 +152,7 @@ impl StateSync {
         self.prefetched.as_ref()
     }
 
-    /// Ends state sync, and returns the blocks that were fetched above the snapshot.
+    /// Ends the bootstrap, and returns the blocks that were fetched above the snapshot.
     pub fn into_prefetched(self) -> Option<PrefetchedBlocks> {
         self.prefetched
     }
@@ -216,7 +216,7 @@ impl StateSync {
     ///
     /// # Errors
     ///
-    /// After an error, state sync must be abandoned. The data fetched so far stays on disk.
+    /// After an error, the bootstrap must be abandoned. The data fetched so far stays on disk.
     pub fn next_action<S: Stock>(
         &mut self,
         now: Time,

@@ -1,4 +1,4 @@
-//! Runs the real state sync from `host` for a member that must fetch a snapshot.
+//! Runs the real bootstrap from `host` for a member that must fetch a snapshot.
 //!
 //! The oracles here check that a bootstrapping member accepts only the chain's own blocks and
 //! snapshots, never bans a correct server, and keeps a bounded amount of state.
@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use consortium_bootstrap::{Bootstrap, Event, Fresh, Options, PEERS_MAX, Stage, Target};
 use consortium_committee::{Height, MEMBERS_MAX, MemberId};
 use consortium_crypto::{Digest, Domain};
-pub(crate) use consortium_host::state_sync::Timer as StateSyncTimer;
-use consortium_host::state_sync::{self, Action, Write};
+pub(crate) use consortium_host::bootstrap::Timer as BootstrapTimer;
+use consortium_host::bootstrap::{self, Action, Write};
 use consortium_machine::{Time, To};
 use consortium_replica::{Message, PREFETCHED_BYTES_MAX, PrefetchedBlocks};
 
@@ -20,9 +20,9 @@ use crate::faults::newcomer_crashes::{NewcomerCrash, Regained, Step};
 use crate::world::World;
 
 /// The state of a member that is fetching a checkpoint.
-pub(crate) struct StateSync {
-    pub(crate) host: state_sync::StateSync,
-    timers: BTreeMap<StateSyncTimer, u64>,
+pub(crate) struct Bootstrapping {
+    pub(crate) host: bootstrap::Bootstrapping,
+    timers: BTreeMap<BootstrapTimer, u64>,
     armed: u64,
     /// The current phase of the bootstrap. It is tracked because each injected crash targets one
     /// phase.
@@ -31,7 +31,7 @@ pub(crate) struct StateSync {
     regained: Regained,
 }
 
-impl StateSync {
+impl Bootstrapping {
     /// Notes that the following actions belong to the given phase of the bootstrap.
     fn enter(&mut self, stage: Stage) {
         let gathering = self.host.machine().gathering();
@@ -50,7 +50,7 @@ impl StateSync {
 impl World {
     /// Shuts a member down cleanly, and restarts it to fetch a checkpoint above its certified
     /// height. The member keeps its log.
-    pub(crate) fn restart_for_state_sync(&mut self, index: usize) {
+    pub(crate) fn restart_for_bootstrap(&mut self, index: usize) {
         let member = &mut self.members[index];
         let Some(replica) = member.stop() else {
             return;
@@ -59,11 +59,11 @@ impl World {
         let local = replica.overview().certified;
         member.disk.close();
         member.disk.snapshot_store.wanted = Some(local);
-        self.begin_state_sync(index, local);
+        self.begin_bootstrap(index, local);
     }
 
     /// Starts a member so that it fetches a checkpoint above its own ledger height, `local`.
-    pub(crate) fn begin_state_sync(&mut self, index: usize, local: Height) {
+    pub(crate) fn begin_bootstrap(&mut self, index: usize, local: Height) {
         let genesis = self.ground.genesis.clone();
         let member = &mut self.members[index];
         member.life += 1;
@@ -91,8 +91,8 @@ impl World {
             .ground
             .newcomer_overlay(index, member.clock.read(self.now));
         let newcomer_crash = self.draw_newcomer_crash();
-        self.members[index].state_sync = Some(StateSync {
-            host: state_sync::StateSync::new(machine, overlay, local, self.ground.verifier),
+        self.members[index].bootstrap = Some(Bootstrapping {
+            host: bootstrap::Bootstrapping::new(machine, overlay, local, self.ground.verifier),
             timers: BTreeMap::new(),
             armed: 0,
             step: Step::Walk,
@@ -100,40 +100,40 @@ impl World {
             regained,
         });
 
-        self.drive_state_sync(index, state_sync::StateSync::start);
+        self.drive_bootstrap(index, bootstrap::Bootstrapping::start);
         self.connect(index);
     }
 
-    pub(crate) fn on_state_sync_message(&mut self, index: usize, from: MemberId, message: Message) {
-        self.drive_state_sync(index, |host, now| host.on_message(now, from, message));
+    pub(crate) fn on_bootstrap_message(&mut self, index: usize, from: MemberId, message: Message) {
+        self.drive_bootstrap(index, |host, now| host.on_message(now, from, message));
     }
 
-    pub(crate) fn state_sync_timer(
+    pub(crate) fn bootstrap_timer(
         &mut self,
         index: usize,
         life: u64,
-        timer: StateSyncTimer,
+        timer: BootstrapTimer,
         number: u64,
     ) {
         let member = &self.members[index];
         if member.life == life
-            && let Some(state_sync) = &member.state_sync
-            && state_sync.timers.get(&timer) == Some(&number)
+            && let Some(bootstrap) = &member.bootstrap
+            && bootstrap.timers.get(&timer) == Some(&number)
         {
-            self.drive_state_sync(index, |host, now| host.on_timer(now, timer));
+            self.drive_bootstrap(index, |host, now| host.on_timer(now, timer));
         }
     }
 
-    /// Gives state sync one input, and carries out the resulting actions. An injected crash can
+    /// Gives the bootstrap one input, and carries out the resulting actions. An injected crash can
     /// come between any two of them.
-    pub(crate) fn drive_state_sync(
+    pub(crate) fn drive_bootstrap(
         &mut self,
         index: usize,
-        input: impl FnOnce(&mut state_sync::StateSync, Time),
+        input: impl FnOnce(&mut bootstrap::Bootstrapping, Time),
     ) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);
-        let Some(StateSync { host, .. }) = &mut member.state_sync else {
+        let Some(Bootstrapping { host, .. }) = &mut member.bootstrap else {
             return;
         };
 
@@ -142,16 +142,16 @@ impl World {
         if host.machine().kept() > 2 * PEERS_MAX + MEMBERS_MAX || prefetched > PREFETCHED_BYTES_MAX
         {
             let what =
-                format!("newcomer {index} keeps more data for state sync than the limit allows");
+                format!("newcomer {index} keeps more data for the bootstrap than the limit allows");
             self.breaks("bound", what);
         }
 
         loop {
             let member = &mut self.members[index];
-            let Some(state_sync) = &mut member.state_sync else {
+            let Some(bootstrap) = &mut member.bootstrap else {
                 return; // The member has finished fetching.
             };
-            let action = match state_sync.host.next_action(now, &member.disk) {
+            let action = match bootstrap.host.next_action(now, &member.disk) {
                 Ok(Some(action)) => action,
                 Ok(None) => return,
                 Err(error) => {
@@ -159,41 +159,41 @@ impl World {
                 }
             };
 
-            let step = state_sync.step;
-            let crash = state_sync.newcomer_crash.as_mut();
+            let step = bootstrap.step;
+            let crash = bootstrap.newcomer_crash.as_mut();
             if crash.is_some_and(|crash| crash.strikes(step)) {
                 return self.meet_newcomer_crash(index, step);
             }
 
-            let download = state_sync.host.machine().gathering();
-            if let Some(what) = state_sync.regained.judge(&action, download) {
+            let download = bootstrap.host.machine().gathering();
+            if let Some(what) = bootstrap.regained.judge(&action, download) {
                 let what = format!(
                     "newcomer {index} fetched {what} again, although it was already on disk"
                 );
                 self.breaks("resumption", what);
             }
 
-            self.carry_out_state_sync(index, action);
+            self.carry_out_bootstrap(index, action);
         }
     }
 
-    fn carry_out_state_sync(&mut self, index: usize, action: Action) {
+    fn carry_out_bootstrap(&mut self, index: usize, action: Action) {
         let member = &mut self.members[index];
-        let Some(state_sync) = &mut member.state_sync else {
+        let Some(bootstrap) = &mut member.bootstrap else {
             return;
         };
         match action {
-            Action::Write(write) => self.write_state_sync(index, write),
+            Action::Write(write) => self.write_bootstrap(index, write),
             Action::Send(to, message) => self.send_plain(index, To::One(to), message),
             Action::Arm(timer, after) => {
-                state_sync.armed += 1;
-                state_sync.timers.insert(timer, state_sync.armed);
-                let expiry = Happening::StateSyncTimer(index, member.life, timer, state_sync.armed);
+                bootstrap.armed += 1;
+                bootstrap.timers.insert(timer, bootstrap.armed);
+                let expiry = Happening::BootstrapTimer(index, member.life, timer, bootstrap.armed);
                 let lasts = member.clock.lasts(after);
                 self.later(lasts, expiry);
             }
-            Action::Cancel(timer) => drop(state_sync.timers.remove(&timer)),
-            Action::Event(event) => self.on_state_sync(index, event),
+            Action::Cancel(timer) => drop(bootstrap.timers.remove(&timer)),
+            Action::Event(event) => self.on_bootstrap(index, event),
             Action::InvalidBlocks(from, error) => match self.ground.by_id.get(&from) {
                 Some(from) if self.oracle.is_faulty(*from) => self.count("invented blocks refused"),
                 _ => {
@@ -204,7 +204,7 @@ impl World {
         }
     }
 
-    fn write_state_sync(&mut self, index: usize, write: Write) {
+    fn write_bootstrap(&mut self, index: usize, write: Write) {
         if let Write::Target(target) = &write {
             self.judge_fresh(index, &target.anchor);
         }
@@ -218,20 +218,20 @@ impl World {
                 .breaks("durability", format!("newcomer {index}: {why}"));
         }
 
-        if is_page && let Some(state_sync) = &mut member.state_sync {
-            state_sync.enter(Stage::Gather);
+        if is_page && let Some(bootstrap) = &mut member.bootstrap {
+            bootstrap.enter(Stage::Gather);
         }
         if is_last {
-            self.end_state_sync(index);
+            self.end_bootstrap(index);
         }
     }
 
-    fn on_state_sync(&mut self, index: usize, event: Event) {
+    fn on_bootstrap(&mut self, index: usize, event: Event) {
         match event {
             Event::Members(_) => {}
             Event::Stage(stage) => {
-                if let Some(state_sync) = &mut self.members[index].state_sync {
-                    state_sync.enter(stage);
+                if let Some(bootstrap) = &mut self.members[index].bootstrap {
+                    bootstrap.enter(stage);
                 }
             }
             Event::Segment(_, leaf, bytes) => {
@@ -300,21 +300,21 @@ impl World {
     }
 
     /// Ends a bootstrap, and starts the member from its disk.
-    fn end_state_sync(&mut self, index: usize) {
+    fn end_bootstrap(&mut self, index: usize) {
         let member = &mut self.members[index];
-        let Some(state_sync) = member.state_sync.take() else {
+        let Some(bootstrap) = member.bootstrap.take() else {
             return;
         };
 
-        member.prefetched = state_sync.host.into_prefetched();
+        member.prefetched = bootstrap.host.into_prefetched();
         if member.fate != Fate::Ruined {
             self.later(1_000, Happening::Start(index));
-            self.follow_newcomer_crash(index, state_sync.newcomer_crash);
+            self.follow_newcomer_crash(index, bootstrap.newcomer_crash);
         }
     }
 
     /// Answers a replica's request for blocks or batches from those that were prefetched during
-    /// state sync, by delivering their frames again. Returns the part of the request that must
+    /// the bootstrap, by delivering their frames again. Returns the part of the request that must
     /// still be sent to a peer.
     pub(crate) fn answer_from_prefetched(
         &mut self,
@@ -333,7 +333,7 @@ impl World {
         rest
     }
 
-    /// Compares a running member's block with the one that a quorum signed during state sync.
+    /// Compares a running member's block with the one that a quorum signed during the bootstrap.
     pub(crate) fn compare_with_anchor(&mut self, index: usize, height: Height, digest: Digest) {
         let member = &mut self.members[index];
         let Some(running) = &mut member.running else {
