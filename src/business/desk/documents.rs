@@ -28,7 +28,7 @@ impl Desk {
         &self,
         caller: &Caller,
         space: &str,
-        key: Option<&str>,
+        key: Option<String>,
         name: &str,
         file: &[u8],
     ) -> Result<api::Document, Problem> {
@@ -40,7 +40,7 @@ impl Desk {
             )));
         }
 
-        let keys = Vec::from_iter(key.map(|key| whole_key(space, key)));
+        let keys = Vec::from_iter(key.map(|key| whole_key(space, &key)));
         let destination = Destination::of(space, &keys).map_err(explain)?;
         self.confirm(caller)?;
         let uploaded = documents::upload(&self.entries, &destination, name, file, drop).await;
@@ -60,7 +60,7 @@ impl Desk {
         space: &str,
         key: &str,
         sha256: &str,
-        name: Option<&str>,
+        name: Option<String>,
         version: Option<u64>,
     ) -> Result<Document, Problem> {
         let book = self.book_with(space).await?;
@@ -68,7 +68,7 @@ impl Desk {
         let key = whole_key(view.space(), key);
 
         let is_wanted = |document: &Document| {
-            document.sha256() == sha256 && name.is_none_or(|name| document.name() == name)
+            document.sha256() == sha256 && name.as_ref().is_none_or(|name| document.name() == name)
         };
         for entry in self.versions(&key, version, 1).await? {
             let row = Row::of(entry, view.space());

@@ -148,9 +148,13 @@ async fn hand_over_packs(
         let holder = &receiver.desk.company;
         let name = format!("temperatures-{number}.csv");
         let caller = &maker.caller;
-        let log = maker
-            .desk
-            .upload(caller, "deliveries", Some(number), &name, LOG.as_bytes());
+        let log = maker.desk.upload(
+            caller,
+            "deliveries",
+            Some(number.into()),
+            &name,
+            LOG.as_bytes(),
+        );
         let delivery = json!({
             "number": number,
             "sender": "maker",

@@ -48,7 +48,8 @@ impl App {
 }
 
 /// The parameters in a request's address, or in a form.
-pub(crate) struct Parameters(Vec<(String, String)>);
+#[derive(Default)]
+pub(crate) struct Parameters(pub(super) Vec<(String, String)>);
 
 impl Parameters {
     pub(crate) fn of(uri: &Uri) -> Self {
@@ -111,6 +112,10 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Pro
         }
         bytes.extend_from_slice(&chunk);
     }
+}
+
+pub(super) async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, Problem> {
+    parse(&read_body(body, JSON_BYTES_MAX).await?)
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {

@@ -11,10 +11,10 @@ use consortium_rulebook::Month;
 
 use super::app::{App, JSON_BYTES_MAX, Parameters, parse, read_body};
 use super::guard::Known;
-use super::handlers::send_file;
 use super::openapi::Route;
 use super::parameters::{Parameter, SPACE, in_path, optional, required};
 use super::replies::{Answer, Attachment};
+use super::transfers::send_file;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api;

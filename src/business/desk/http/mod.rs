@@ -1,17 +1,20 @@
 //! Accepts connections, with TLS if the settings ask for it.
 
+mod agreements;
 mod app;
-mod closings;
-mod email;
+mod call;
 mod guard;
-mod handlers;
+mod imports;
 mod lists;
 mod openapi;
 mod parameters;
+mod records;
 mod replies;
 mod routes;
 mod sign_in;
 mod sign_out;
+mod transfers;
+mod writes;
 
 use std::panic::resume_unwind;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::handler::Handler;
 use axum::http::Method;
 use axum::routing::{MethodRouter, on};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use schemars::generate::SchemaSettings;
 use schemars::transform::{ReplaceConstValue, Transform, transform_subschemas};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -63,7 +63,6 @@ impl_returns!(A, B);
 impl_returns!(A, B, C);
 impl_returns!(A, B, C, D);
 impl_returns!(A, B, C, D, E);
-impl_returns!(A, B, C, D, E, F);
 
 impl Route {
     pub(super) fn new<H, T: 'static, A>(method: Method, path: &'static str, handler: H) -> Self
@@ -111,7 +110,7 @@ impl Route {
     }
 
     pub(super) fn add_to(self, router: Router<Arc<App>>) -> Router<Arc<App>> {
-        router.route(self.path, self.handler)
+        router.route(self.path, self.handler.layer(Extension(self.parameters)))
     }
 
     fn describe(&self, generator: &mut SchemaGenerator) -> Value {

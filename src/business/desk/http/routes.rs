@@ -2,28 +2,35 @@
 
 use std::sync::{Arc, LazyLock};
 
+use axum::extract::{Path, State};
 use axum::http::Method;
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 
 use super::app::App;
+use super::call::Call;
 use super::guard::protect;
 use super::openapi::{Route, describe};
-use super::parameters::{
-    ACTION, AFTER, AGREEMENT, DIGEST, DOCUMENT_NAME, EXISTING, FILE_NAME, FROM, FUTURE_KEY,
-    IDEMPOTENCY_KEY, INDEX, KEY, LAYOUT, LOCALE, NEXT, OFFSET_CHANGES, ONLY_SPACE, SESSION, SHA256,
-    SKIP_LIKE, SPACE, UTC_OFFSET, VERSION, WAIT_S, WITH_NEIGHBOURS,
-};
-use super::replies::Attachment;
-use super::{closings, email, handlers, lists, sign_in, sign_out};
-use crate::api;
+use super::parameters::{Parameter, in_path, optional};
+use super::replies::Metrics;
+use super::{agreements, imports, lists, records, sign_in, sign_out, writes};
+use crate::problem::{Code, Problem};
+use crate::{api, page};
+
+const NEXT: Parameter = optional(
+    "next",
+    "The fragment, without `#`, to which the browser returns.",
+);
+const SESSION: Parameter = in_path("id", "The session's id.");
 
 pub(crate) fn router(app: Arc<App>) -> Router {
     // Only browsers and the provider call these, so the description leaves them out.
     let mut router = Router::new()
-        .route("/", get(handlers::entry_page))
-        .route("/page/{*name}", get(handlers::page_file))
+        .route("/", get(entry_page))
+        .route("/page/{*name}", get(page_file))
         .route(sign_in::CALLBACK, get(sign_in::finish))
         .route("/sign-out/back-channel", post(sign_out::end_for_provider));
 
@@ -32,7 +39,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
     }
     router
         .route("/openapi.json", get(async || Json(openapi())))
-        .fallback(async || handlers::no_route())
+        .fallback(async || no_route())
         .layer(from_fn_with_state(Arc::clone(&app), protect))
         .with_state(app)
 }
@@ -44,24 +51,23 @@ pub fn openapi() -> &'static serde_json::Value {
 }
 
 fn all() -> impl Iterator<Item = Route> {
-    [
+    let tables = [
         callers(),
-        records(),
+        records::routes(),
         lists::routes(),
-        writes(),
-        agreements(),
-    ]
-    .into_iter()
-    .flatten()
-    .chain(closings::routes())
+        writes::routes(),
+        imports::routes(),
+        agreements::routes(),
+    ];
+    tables.into_iter().flatten()
 }
 
 fn callers() -> Vec<Route> {
     vec![
-        Route::new(Method::GET, "/health", handlers::health)
+        Route::new(Method::GET, "/health", health)
             .named("getStatus", "Check the desk's health")
             .public(),
-        Route::new(Method::GET, "/metrics", handlers::metrics)
+        Route::new(Method::GET, "/metrics", metrics)
             .named("getMetrics", "Get the metrics for Prometheus")
             .explained("Any token or session may read them."),
         Route::new(Method::GET, "/sign-in", sign_in::begin)
@@ -93,194 +99,36 @@ fn callers() -> Vec<Route> {
             .parameters(&[SESSION]),
         Route::new(Method::GET, "/v1/me", sign_in::me)
             .named("getMe", "Get the caller's name and the state of the desk"),
-        Route::new(Method::GET, "/v1/me/email", email::get)
-            .named("getEmail", "Get the caller's settings for email"),
-        Route::new(Method::PUT, "/v1/me/email", email::set)
-            .named("setEmail", "Start, change or stop the caller's email")
-            .body::<Json<api::EmailChoice>>(),
     ]
 }
 
-fn records() -> Vec<Route> {
-    vec![
-        Route::new(Method::GET, "/v1/rulebook", handlers::rulebook).named(
-            "getRulebook",
-            "Get the spaces, their fields and the caller's rights",
-        ),
-        Route::new(Method::GET, "/v1/spaces/{space}/record", handlers::record)
-            .named("getRecord", "Read the current version of a record")
-            .explained("A missing record has the state `absent`.")
-            .parameters(&[SPACE, KEY]),
-        Route::new(Method::GET, "/v1/spaces/{space}/history", handlers::history)
-            .named("getHistory", "List up to 100 versions of a record")
-            .parameters(&[SPACE, KEY, FROM]),
-        Route::new(Method::GET, "/v1/spaces/{space}/proof", handlers::proof)
-            .named(
-                "getProof",
-                "Download a record's proof for `consortium verify`",
-            )
-            .explained(
-                "The file contains the plain value. A proof can also name other keys, so a caller \
-                 who may not read `*` gets a proof of only the public value, or none if that is \
-                 missing, confidential or forgettable. A proof that could reveal a hidden field \
-                 is refused.",
-            )
-            .parameters(&[SPACE, KEY, WITH_NEIGHBOURS]),
-        Route::new(Method::GET, "/v1/genesis", handlers::genesis).named(
-            "getGenesis",
-            "Download the genesis file, against which proofs verify",
-        ),
-        Route::new(
-            Method::GET,
-            "/v1/spaces/{space}/document",
-            handlers::document,
-        )
-        .named("getDocument", "Download a record's document")
-        .explained("The response is always an attachment that a browser cannot run.")
-        .parameters(&[SPACE, KEY, SHA256, DOCUMENT_NAME, VERSION]),
-        Route::new(Method::GET, "/v1/changes", handlers::changes)
-            .named(
-                "getChanges",
-                "Wait for changes in the spaces that the caller may read",
-            )
-            .parameters(&[AFTER, ONLY_SPACE, WAIT_S]),
-    ]
+pub(super) fn no_route() -> Problem {
+    Code::NotFound.because("there is no such route. /openapi.json lists them")
 }
 
-fn writes() -> Vec<Route> {
-    vec![
-        Route::new(
-            Method::POST,
-            "/v1/spaces/{space}/documents",
-            handlers::upload,
-        )
-        .named("uploadDocument", "Encrypt and store a file of up to 64 MiB")
-        .explained("Put the result into a field of a write or an agreement.")
-        .parameters(&[SPACE, FILE_NAME, FUTURE_KEY])
-        .body::<Attachment>(),
-        Route::new(
-            Method::POST,
-            "/v1/spaces/{space}/import-layouts",
-            handlers::import_layout,
-        )
-        .named("proposeLayout", "Propose how a spreadsheet is read")
-        .parameters(&[SPACE, LAYOUT, SKIP_LIKE])
-        .body::<Attachment>(),
-        Route::new(
-            Method::POST,
-            "/v1/spaces/{space}/import-previews",
-            handlers::import,
-        )
-        .named(
-            "previewImport",
-            "Show what importing a spreadsheet would do",
-        )
-        .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
-        .parameters(&[
-            SPACE,
-            FILE_NAME,
-            EXISTING,
-            LOCALE,
-            UTC_OFFSET,
-            OFFSET_CHANGES,
-            LAYOUT,
-        ])
-        .body::<Attachment>(),
-        Route::new(Method::POST, "/v1/spaces/{space}/imports", handlers::import)
-            .named("importRows", "Import a spreadsheet")
-            .explained(
-                "Rows are written in batches, each on the condition of its version, so no row is \
-                 written twice. After an interruption, preview the file again to import the rest.",
-            )
-            .parameters(&[
-                SPACE,
-                FILE_NAME,
-                EXISTING,
-                LOCALE,
-                DIGEST,
-                UTC_OFFSET,
-                OFFSET_CHANGES,
-                LAYOUT,
-            ])
-            .body::<Attachment>(),
-        Route::new(Method::POST, "/v1/dry-runs", handlers::dry_run)
-            .named("tryWrite", "Try changes without signing them")
-            .explained(
-                "A broken rule or a changed record is not an error here, but the `problem` of the \
-                 result.",
-            )
-            .body::<Json<api::Write>>(),
-        Route::new(
-            Method::POST,
-            "/v1/spaces/{space}/actions/{action}/dry-runs",
-            handlers::try_action,
-        )
-        .named("tryAction", "Try an action, and get its computed figures")
-        .explained("If the action is not open, the response is 409 `changed`.")
-        .parameters(&[SPACE, ACTION])
-        .body::<Json<api::ActionRequest>>(),
-        Route::new(
-            Method::POST,
-            "/v1/spaces/{space}/actions/{action}",
-            handlers::perform,
-        )
-        .named("performAction", "Perform an action on a record")
-        .explained("If it needs a partner or a colleague, it becomes an agreement or a draft.")
-        .parameters(&[SPACE, ACTION, IDEMPOTENCY_KEY])
-        .body::<Json<api::ActionRequest>>(),
-        Route::new(Method::POST, "/v1/writes", handlers::write)
-            .named("write", "Sign and write changes")
-            .explained(
-                "If two people must approve the changes, the response is 422 `needs_approval`. \
-                 Send them to `/v1/proposals` instead, with an empty list of parties.",
-            )
-            .parameters(&[IDEMPOTENCY_KEY])
-            .body::<Json<api::Write>>(),
-    ]
+async fn entry_page() -> Response {
+    let headers = [
+        (CONTENT_TYPE, "text/html; charset=utf-8"),
+        (CONTENT_SECURITY_POLICY, page::POLICY),
+    ];
+    (headers, page::ENTRY).into_response()
 }
 
-fn agreements() -> Vec<Route> {
-    vec![
-        Route::new(Method::POST, "/v1/proposals", handlers::propose)
-            .named("propose", "Propose changes to partners")
-            .explained(
-                "Proposing an agreement signs it for the company. If the caller may not approve \
-                 it, or one of its spaces needs two approvers, it becomes a draft that waits for a \
-                 colleague.",
-            )
-            .parameters(&[IDEMPOTENCY_KEY])
-            .body::<Json<api::Proposal>>(),
-        Route::new(Method::GET, "/v1/inbox", handlers::inbox)
-            .named("getInbox", "List what waits for the caller"),
-        Route::new(Method::GET, "/v1/agreements/{id}", handlers::agreement)
-            .named("getAgreement", "Read an agreement's terms")
-            .parameters(&[AGREEMENT]),
-        Route::new(
-            Method::GET,
-            "/v1/agreements/{id}/documents/{index}",
-            handlers::proposed_document,
-        )
-        .named(
-            "getAgreementDocument",
-            "Download a document of an agreement",
-        )
-        .explained("The response is always an attachment that a browser cannot run.")
-        .parameters(&[AGREEMENT, INDEX]),
-        Route::new(Method::POST, "/v1/agreements/{id}/accept", handlers::accept)
-            .named("accept", "Approve an agreement")
-            .explained(
-                "The desk signs once enough different people have approved the same digest. \
-                 Repeating the request is harmless.",
-            )
-            .parameters(&[AGREEMENT])
-            .body::<Json<api::Decision>>(),
-        Route::new(Method::POST, "/v1/agreements/{id}/reject", handlers::reject)
-            .named("reject", "Reject or withdraw an agreement")
-            .explained(
-                "This needs the right to approve, or for a draft the right to write. Repeating \
-                 the request is harmless.",
-            )
-            .parameters(&[AGREEMENT])
-            .body::<Json<api::Decision>>(),
-    ]
+async fn page_file(Path(name): Path<String>) -> Result<Response, Problem> {
+    let file = page::file(&name).ok_or_else(no_route)?;
+    Ok(([(CONTENT_TYPE, file.media_type)], file.text).into_response())
+}
+
+async fn health(State(app): State<Arc<App>>) -> api::Status {
+    let failures = app.health.failures(&app.desk);
+    api::Status {
+        company: app.desk.company.clone(),
+        has_provider: app.provider.is_some(),
+        is_healthy: failures.is_empty(),
+        problems: failures.iter().map(|(name, _)| name.to_string()).collect(),
+    }
+}
+
+async fn metrics(call: Call) -> Metrics {
+    Metrics(call.app.health.metrics(&call.desk))
 }

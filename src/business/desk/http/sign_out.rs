@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::HeaderName;
 use axum::http::header::SET_COOKIE;
 use axum::response::{AppendHeaders, NoContent};
 use consortium_blocks::time;
 
 use super::app::{App, Parameters, read_body};
-use super::guard::{Known, SESSION_COOKIE, set_cookie};
+use super::call::Call;
+use super::guard::{SESSION_COOKIE, set_cookie};
+use super::replies::Answer;
 use super::sign_in::{ATTEMPT_COOKIE, signed_out_cookie};
 use crate::access::sessions::{Session, no_such_session};
 use crate::api;
@@ -19,14 +21,11 @@ use crate::problem::{Code, Problem};
 
 const LOGOUT_BYTES_MAX: usize = 16 << 10;
 
-pub(crate) async fn list(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-) -> Result<Json<api::Sessions>, Problem> {
-    let current = caller.session().map(Session::id);
-    let listed = app
+pub(super) async fn list(call: Call) -> Answer<api::Sessions> {
+    let current = call.caller.session().map(Session::id);
+    let listed = call
         .desk
-        .search(move |desk| desk.sessions().list(&caller.identity));
+        .search(move |desk| desk.sessions().list(&call.caller.identity));
 
     let mut sessions = Vec::new();
     for session in listed.await? {
@@ -40,36 +39,34 @@ pub(crate) async fn list(
     Ok(Json(api::Sessions { sessions }))
 }
 
-pub(crate) async fn end_current(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
+pub(super) async fn end_current(
+    call: Call,
 ) -> Result<(AppendHeaders<[(HeaderName, String); 3]>, NoContent), Problem> {
-    if let Some(session) = caller.session() {
-        app.desk.sessions().end(&session.id()).await?;
+    if let Some(session) = call.caller.session() {
+        call.desk.sessions().end(&session.id()).await?;
     }
 
     let cookies = AppendHeaders([
-        (SET_COOKIE, set_cookie(&app, SESSION_COOKIE, "")),
+        (SET_COOKIE, set_cookie(&call.app, SESSION_COOKIE, "")),
         // Another tab's attempt could otherwise sign the same person in again.
-        (SET_COOKIE, set_cookie(&app, ATTEMPT_COOKIE, "")),
-        (SET_COOKIE, signed_out_cookie(&app)),
+        (SET_COOKIE, set_cookie(&call.app, ATTEMPT_COOKIE, "")),
+        (SET_COOKIE, signed_out_cookie(&call.app)),
     ]);
     Ok((cookies, NoContent))
 }
 
-pub(crate) async fn end_other(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path(id): Path<String>,
-) -> Result<NoContent, Problem> {
-    let own = caller.session().ok_or_else(no_such_session)?;
-    let id = id.parse().map_err(|_| no_such_session())?;
-    app.desk.sessions().end_other(own, &id).await?;
+pub(super) async fn end_other(call: Call) -> Result<NoContent, Problem> {
+    let own = call.caller.session().ok_or_else(no_such_session)?;
+    let id = call
+        .parameters
+        .required("id")
+        .map_err(|_| no_such_session())?;
+    call.desk.sessions().end_other(own, &id).await?;
     Ok(NoContent)
 }
 
 /// Receives the provider's back-channel logout.
-pub(crate) async fn end_for_provider(
+pub(super) async fn end_for_provider(
     State(app): State<Arc<App>>,
     body: Body,
 ) -> Result<(), Problem> {

@@ -1,0 +1,169 @@
+//! The routes that import spreadsheets.
+
+use axum::body::Body;
+use axum::http::Method;
+use consortium_business_procedures::import::Existing;
+use consortium_crypto::Digest;
+use consortium_sheets::Layout;
+
+use super::app::Parameters;
+use super::call::Call;
+use super::openapi::Route;
+use super::parameters::{FILE_NAME, Parameter, SPACE, optional, required};
+use super::replies::{Answer, Attachment};
+use super::transfers::receive;
+use crate::api;
+use crate::import::{FILE_BYTES_MAX, Import};
+use crate::problem::{Code, Problem};
+
+const EXISTING: Parameter = optional(
+    "existing",
+    "What to do if a key has another value. The default is `stop`. `update` changes only the \
+     fields for which a row has a value, and counts as `replace` in the response.",
+)
+.of::<api::Existing>();
+const LOCALE: Parameter = optional(
+    "locale",
+    "How the file writes numbers and dates, such as `de`.",
+);
+const LAYOUT: Parameter = optional(
+    "layout",
+    "How the file is read, as JSON or TOML. If it has no columns, they are proposed from the file.",
+);
+const SKIP_LIKE: Parameter = optional(
+    "skip_like",
+    "A line to skip, with the rows that differ from it only in their amounts.",
+)
+.of::<u64>();
+const UTC_OFFSET: Parameter = optional(
+    "utc_offset",
+    "The offset of the file's times that have none, such as `+01:00`. The default is UTC, unless \
+     the rulebook has a time zone.",
+);
+const OFFSET_CHANGES: Parameter = optional(
+    "offset_changes",
+    "The local times from which other offsets apply, with the earliest first, such as \
+     `202603290300+02:00_202610250300+01:00`.",
+);
+const DIGEST: Parameter = required(
+    "digest",
+    "The preview's `digest`. If the import would now do something else, the response is 409 \
+     `changed`.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(
+            Method::POST,
+            "/v1/spaces/{space}/import-layouts",
+            import_layout,
+        )
+        .named("proposeLayout", "Propose how a spreadsheet is read")
+        .parameters(&[SPACE, LAYOUT, SKIP_LIKE])
+        .body::<Attachment>(),
+        Route::new(Method::POST, "/v1/spaces/{space}/import-previews", preview)
+            .named(
+                "previewImport",
+                "Show what importing a spreadsheet would do",
+            )
+            .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
+            .parameters(&[
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                LOCALE,
+                UTC_OFFSET,
+                OFFSET_CHANGES,
+                LAYOUT,
+            ])
+            .body::<Attachment>(),
+        Route::new(Method::POST, "/v1/spaces/{space}/imports", import)
+            .named("importRows", "Import a spreadsheet")
+            .explained(
+                "Rows are written in batches, each on the condition of its version, so no row is \
+                 written twice. After an interruption, preview the file again to import the rest.",
+            )
+            .parameters(&[
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                LOCALE,
+                DIGEST,
+                UTC_OFFSET,
+                OFFSET_CHANGES,
+                LAYOUT,
+            ])
+            .body::<Attachment>(),
+    ]
+}
+
+async fn preview(call: Call, body: Body) -> Answer<api::Import> {
+    run(call, body, None).await
+}
+
+async fn import(call: Call, body: Body) -> Answer<api::Import> {
+    let previewed = call.parameters.required("digest")?;
+    run(call, body, Some(previewed)).await
+}
+
+async fn run(call: Call, body: Body, previewed: Option<Digest>) -> Answer<api::Import> {
+    let parameters = &call.parameters;
+    let existing = parameters.optional::<String>("existing")?;
+    let existing = match serde_json::from_value(existing.into()) {
+        Ok(None | Some(api::Existing::Stop)) => Existing::Stop,
+        Ok(Some(api::Existing::Keep)) => Existing::Keep,
+        Ok(Some(api::Existing::Replace)) => Existing::Replace,
+        Ok(Some(api::Existing::Update)) => Existing::Update,
+        Err(_) => {
+            return Err(Code::Invalid.because("'existing' must be stop, keep, update or replace"));
+        }
+    };
+
+    let layout = layout(parameters)?;
+    let utc_offset = parameters.optional("utc_offset")?;
+    let offset_changes = parameters.optional("offset_changes")?.unwrap_or_default();
+    let (file, permit) = receive(&call, body, FILE_BYTES_MAX).await?;
+    let import = Import {
+        space: call.space.clone(),
+        file,
+        existing,
+        layout,
+        skip_like: Vec::new(),
+        utc_offset,
+        offset_changes,
+        previewed,
+    };
+    let imported = call.on_thread(async move |call| {
+        let _permit = permit;
+        call.desk.import(&call.caller, import).await
+    });
+    imported.await
+}
+
+async fn import_layout(call: Call, body: Body) -> Answer<api::ImportLayout> {
+    let parameters = &call.parameters;
+    let layout = layout(parameters)?;
+    let skip_like = Vec::from_iter(parameters.optional::<u64>("skip_like")?);
+    let (file, permit) = receive(&call, body, FILE_BYTES_MAX).await?;
+    let import = Import {
+        space: call.space.clone(),
+        file,
+        layout,
+        skip_like,
+        ..Import::default()
+    };
+    let proposed = call.on_thread(async move |call| {
+        let _permit = permit;
+        call.desk.propose_layout(&call.caller, &import)
+    });
+    proposed.await
+}
+
+fn layout(parameters: &Parameters) -> Result<Layout, Problem> {
+    let text: String = parameters.optional("layout")?.unwrap_or_default();
+    let mut layout = Layout::parse(&text).map_err(|error| Code::Invalid.because(error))?;
+    if let Some(locale) = parameters.optional("locale")? {
+        layout.set_locale(locale);
+    }
+    Ok(layout)
+}
