@@ -172,7 +172,7 @@ impl Desk {
         if files.has_pseudonym_key() && !dir.join(STORE_FILE).exists() {
             tracing::warn!(
                 "these files come from a desk whose drafts, approvals and results of requests this \
-                 one lacks. See docs/operate/recover.md#restore-a-desk"
+                 one lacks. See docs/operate/backup.md#restore-a-desk"
             );
         }
         let store = match Store::open(&dir.join(STORE_FILE), &key) {

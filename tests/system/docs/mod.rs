@@ -29,7 +29,6 @@ use consortium_testing::tiered;
 use typing::{run, run_next_steps, run_page, text};
 
 mod budgets;
-mod commands;
 mod typing;
 
 const NAME: &str = "consortium";
@@ -170,13 +169,11 @@ pages! {
     operate_time_stamps: "docs/operate/time-stamps.md",
     operate_backup: "docs/operate/backup.md",
     operate_recover: "docs/operate/recover.md",
-    operate_small_ledgers: "docs/operate/small-ledgers.md",
     operate_monitor: "docs/operate/monitor.md",
     operate_alerts: "docs/operate/alerts.md",
     operate_upgrade: "docs/operate/upgrade.md",
     operate_keys: "docs/operate/keys-and-ports.md",
     reference_command_line: "docs/reference/command-line.md",
-    reference_commands: "docs/reference/commands.md",
     reference_formats: "docs/reference/formats.md",
     reference_ledger_operations: "docs/reference/ledger-operations.md",
     reference_archive: "docs/reference/archive.md",

@@ -83,7 +83,7 @@ def close_books() -> None:
     for number, name in enumerate(["Lovelace", "Turing"]):
         consortium(alice, f"submit put people/2026/{number} {name} --as alice")
 
-    perform("Close the books")
+    perform("Close finished records")
     for name in PARTNERS:
         outside(f"space close people/2026/ --archive {name}-books --dir {name}")
     show = "space show people/ -o json --dir bob"

@@ -16,7 +16,7 @@ from ..model import Space
 from ..world import Feature, Life
 from .archive import Archive
 
-[CLOSE] = manual.blocks("Close the books")
+[CLOSE] = manual.blocks("Close finished records")
 
 Kind = Literal["plain", "forgettable", "secret"]
 

@@ -18,7 +18,7 @@ pub(crate) fn warn(members: usize) {
         _ => return,
     };
     say(format!(
-        "warning: {risk}. Four members tolerate one failure, and docs/operate/small-ledgers.md \
+        "warning: {risk}. Four members tolerate one failure, and docs/operate/production.md \
          shows how two or three companies can run four"
     ));
 }
