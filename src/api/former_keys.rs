@@ -4,6 +4,8 @@ use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
+use crate::{Problem, ProblemCode};
+
 /// The keys that have had the name that one key has now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -17,6 +19,18 @@ pub struct FormerKeys {
 impl FormerKeys {
     /// The most keys that are listed. An id is looked up under each before it is signed.
     pub const KEYS_MAX: usize = 64;
+
+    /// Returns the error for an id that no key of a full list has used, but an older one may have.
+    pub fn too_many() -> Problem {
+        let message = format!(
+            "this signer's name has had {} or more other keys, so the members cannot tell whether \
+             an early one has used this id, and nothing was written",
+            Self::KEYS_MAX
+        );
+        let help = "Register the key under a new name for new writes. If this is a retry, check \
+                    the history of its keys first.";
+        Problem::new(410, ProblemCode::IdInUse, message, help)
+    }
 }
 
 /// A key that has lost its name.

@@ -67,6 +67,23 @@ fn a_retry_with_a_replaced_key_file_or_identity_gets_the_first_result() {
 }
 
 #[test]
+#[ignore = "long: replaces a key 65 times"]
+fn a_retry_does_not_execute_again_after_very_many_changes_of_its_key() {
+    let ledger = Ledger::start();
+    ledger.json("client add billing");
+    let write = "submit --key billing --id payment-17 put payments/17 500";
+    ledger.json(write);
+    for _ in 0..65 {
+        ledger.json("client replace billing");
+    }
+
+    // The ledger cannot recognise other bytes as a retry, so only the client can stop them.
+    ledger.says(&write.replace("500", "600"), 1, "id_in_use");
+    let history = ledger.json("history payments/17");
+    assert_eq!(history["entries"].as_array().map(Vec::len), Some(1));
+}
+
+#[test]
 fn a_retry_is_recognised_after_the_value_in_its_condition_has_changed_or_gone() {
     let ledger = Ledger::start();
     ledger.json("space create people/ --writers everybody --forgettable --as alice");

@@ -145,8 +145,13 @@ impl Client {
             shared.height_for_id(start).await
         };
         let former = shared.result_of_former_key(id, &operation, start);
-        if let ((), Some(first)) = try_join(height, former).await? {
-            return Ok(first);
+        match try_join(height, former).await {
+            Ok(((), Some(first))) => return Ok(first),
+            Ok(((), None)) => {}
+            Err(ClientError::Refused { problem }) if is_repeated && is_denial(&problem) => {
+                return Err(denied_too_late(start.elapsed(), &problem));
+            }
+            Err(error) => return Err(error),
         }
 
         let send = |saved: Option<Kept>| {

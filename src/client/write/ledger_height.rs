@@ -47,6 +47,8 @@ struct Survey {
     heights: Vec<(Height, usize)>,
     /// The members that responded and can reach a quorum, with their round trips.
     responsive: BTreeMap<usize, Duration>,
+    /// Whether a request has timed out, so that its member may only be slow.
+    has_silent_member: bool,
     last: Option<ClientError>,
     denials: Denials,
 }
@@ -149,6 +151,10 @@ impl Shared {
                 .member_order()
                 .set_distances(survey.responsive.clone());
             if survey.heights.is_empty() {
+                if survey.has_silent_member && self.time_left(start) > 2 * RETRY_PAUSE {
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
                 return Err(survey.into_error());
             }
 
@@ -288,6 +294,7 @@ impl Shared {
             }
             Err(error) if survey.denials.note(&error) => {}
             Err(error) => {
+                survey.has_silent_member |= matches!(error, AskError::Silent);
                 let reason = error.to_string();
                 survey.last = Some(ClientError::Unreachable { reason });
             }

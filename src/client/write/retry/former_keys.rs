@@ -8,7 +8,8 @@
 //!
 //! The list has no proof. A member that added a key of its own could have a write skipped, and one
 //! that left a key out could have it executed twice. The client therefore asks until 2f + 1 members
-//! agree, and believes what f + 1 say. A member with an invalid response lists no key.
+//! agree, and believes what f + 1 say. A refusal or an invalid response is no answer, and without an
+//! answer the write is not signed.
 //!
 //! If the first attempt cannot be proved, as after pruning or a restore, the client asks about its
 //! own operation with a probe that has the former key's sequence number.
@@ -31,6 +32,7 @@ use tokio::time::{Instant, sleep};
 
 use super::decision::in_doubt;
 use super::probe::{Execution, ProvedAttempt, Recalled};
+use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::timed_out;
 use crate::write::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
@@ -81,10 +83,6 @@ pub(super) struct Poll<T> {
 }
 
 impl<T> Poll<T> {
-    pub(super) fn is_empty(&self) -> bool {
-        self.answers.is_empty()
-    }
-
     pub(super) fn support(&self, makes_claim: impl Fn(&T) -> bool) -> Support {
         let claims = self.answers.iter().filter(|answer| makes_claim(answer));
         let claims = claims.count();
@@ -109,7 +107,8 @@ enum Lookup {
 
 impl Shared {
     /// Returns the transaction that a former key of this client's name has executed with `id`.
-    /// Fails with [`in_doubt`] if there seems to be one, but that cannot be proved.
+    /// Fails with [`in_doubt`] if there seems to be one, but that cannot be proved, and also if
+    /// the list of keys is full, because it may then lack the one that has used `id`.
     pub(super) async fn attempt_of_former_key(
         self: &Arc<Self>,
         id: &str,
@@ -117,17 +116,22 @@ impl Shared {
     ) -> Result<Option<ProvedAttempt>, ClientError> {
         let listed = self.former_keys(start).await?;
         let keys = Vec::from_iter(listed.iter().map(|listed| listed.former.key));
-        if keys.is_empty() || self.is_unused_by(keys, id, start).await {
-            return Ok(None);
+        let is_full = keys.len() >= FormerKeys::KEYS_MAX;
+
+        if !keys.is_empty() && !self.is_unused_by(keys, id, start).await {
+            for Listed { former, support } in listed {
+                // This rare step has a large future.
+                match Box::pin(self.last_attempt(&former, id, start)).await? {
+                    Some(attempt) if support == Support::Confirmed => return Ok(Some(attempt)),
+                    Some(_) => return Err(in_doubt()),
+                    None => {}
+                }
+            }
         }
 
-        for Listed { former, support } in listed {
-            // This rare step has a large future.
-            match Box::pin(self.last_attempt(&former, id, start)).await? {
-                Some(attempt) if support == Support::Confirmed => return Ok(Some(attempt)),
-                Some(_) => return Err(in_doubt()),
-                None => {}
-            }
+        if is_full {
+            let problem = FormerKeys::too_many();
+            return Err(ClientError::Refused { problem });
         }
         Ok(None)
     }
@@ -264,16 +268,9 @@ impl Shared {
                 return Ok(FormerKeys::default());
             };
 
-            match api.get::<FormerKeys>(path, limit).await {
-                Ok(mut listed) => {
-                    listed.keys.truncate(FormerKeys::KEYS_MAX);
-                    Ok(listed)
-                }
-                Err(error) if error.is_rejection() || matches!(error, AskError::Malformed(_)) => {
-                    Ok(FormerKeys::default())
-                }
-                Err(error) => Err(error),
-            }
+            let mut listed: FormerKeys = api.get(path, limit).await?;
+            listed.keys.truncate(FormerKeys::KEYS_MAX);
+            Ok(listed)
         };
         let poll = self.poll(&link, start, ask, |_| false).await?;
 
@@ -302,7 +299,7 @@ impl Shared {
     }
 
     /// Asks all members, until 2f + 1 of them agree or an answer `is_proved`, which is then the
-    /// last one. A member that denies access has no answer. Fails only if no member responds.
+    /// last one. Fails if no member answers in time, or if all deny access.
     pub(super) async fn poll<T: PartialEq, F>(
         &self,
         link: &Link,
@@ -319,12 +316,12 @@ impl Shared {
 
         loop {
             let mut answers: Vec<T> = Vec::new();
-            let mut denials = 0;
+            let mut denials = Denials::default();
             let mut last = AskError::Silent;
             let rule = |response: Response<T>| {
                 match response.result {
                     Ok(answer) => answers.push(answer),
-                    Err(error) if error.is_access_denied() => denials += 1,
+                    Err(error) if denials.note(&error) => {}
                     Err(error) => last = error,
                 }
                 let Some(newest) = answers.last() else {
@@ -334,7 +331,7 @@ impl Shared {
                 let agreeing = answers.iter().filter(|answer| *answer == newest).count();
                 if is_proved(newest) || agreeing > 2 * faults {
                     Next::Done
-                } else if agreeing + denials + faults >= listed {
+                } else if agreeing + denials.count() + faults >= listed {
                     Next::AskAll(Patience::Brief)
                 } else {
                     Next::AskAll(Patience::Long)
@@ -342,12 +339,14 @@ impl Shared {
             };
             gather(Plan::all(0..listed, self.time_left(start)), &question, rule).await;
 
-            // If access is denied, the write itself fails with a better explanation.
-            if !answers.is_empty() || denials >= needed.min(listed) {
+            if !answers.is_empty() {
                 return Ok(Poll { answers, needed });
             }
+            if let Some(problem) = denials.of_all(listed) {
+                return Err(ClientError::Refused { problem });
+            }
             if self.time_left(start) < RETRY_PAUSE {
-                return Err(without_answer(last, start));
+                return Err(without_answer(last, &denials, start));
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -361,12 +360,13 @@ fn is_unproved(error: &AskError) -> bool {
         || matches!(error, AskError::Malformed(_))
 }
 
-fn without_answer(last: AskError, start: Instant) -> ClientError {
+fn without_answer(last: AskError, denials: &Denials, start: Instant) -> ClientError {
     if let AskError::Broken(reason) = last {
+        let reason = denials.after(&reason);
         return ClientError::Unreachable { reason };
     }
     let last = format!("no member said whether a former key has used this id: {last}");
-    timed_out(start.elapsed(), last)
+    timed_out(start.elapsed(), denials.after(&last))
 }
 
 #[cfg(test)]

@@ -68,8 +68,7 @@ impl Shared {
             }
         };
 
-        let poll = self.poll(&link, start, ask, |_| false).await;
-        let Some(poll) = poll.ok().filter(|poll| !poll.is_empty()) else {
+        let Ok(poll) = self.poll(&link, start, ask, |_| false).await else {
             return vec![false; questions.len()];
         };
 

@@ -172,6 +172,8 @@ async fn earlier_answer(
         return Ok(None);
     }
 
+    let oldest_of_full_list = earlier.get(FormerKeys::KEYS_MAX - 1);
+    let may_lack_keys = oldest_of_full_list.is_some_and(|oldest| oldest.may_have_ids);
     for former in earlier {
         let sequence = signed_operations::sequence(&former.key, Some(id))?;
         let attempt = Transaction {
@@ -199,7 +201,16 @@ async fn earlier_answer(
         };
         return handle.read_in_turn(&TRANSACTIONS, read).await;
     }
-    Ok(None)
+
+    Ok(may_lack_keys.then(|| Answers {
+        proof: None,
+        certificate: None,
+        transactions: vec![api::Settled::Refused(api::Refused {
+            client: signer,
+            sequence: retry.sequence,
+            error: FormerKeys::too_many(),
+        })],
+    }))
 }
 
 async fn judge(

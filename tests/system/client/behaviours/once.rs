@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use consortium::blocks::{Parameters, SignedGroup, Transaction, codec};
 use consortium::client::{Keystore, sequence_of};
@@ -46,6 +47,8 @@ fn all_clients_behave_alike_with_four_members() {
         one_member_cannot_fail_a_write_by_rejecting_it,
         one_member_can_neither_skip_nor_block_nor_repeat_a_write,
         a_new_key_can_repeat_an_operation_with_another_id,
+        a_write_with_an_id_is_not_signed_without_the_list_of_former_keys,
+        a_write_outlasts_a_silent_round_of_heights,
     ]);
 }
 
@@ -366,6 +369,35 @@ fn one_member_can_neither_skip_nor_block_nor_repeat_a_write(scene: &mut Scene<'_
         assert_eq!(scene.ok(&repeated_history), json!(["1"]));
         assert_eq!(scene.ok(&foreign_history), json!(["1", "1"]));
     }
+}
+
+fn a_write_with_an_id_is_not_signed_without_the_list_of_former_keys(scene: &mut Scene<'_>) {
+    let key = scene.key("unlisted");
+    let call = with_id(put(&key, "1"), &key);
+    let proxy = Liar::asking(&scene.members[0], "/v1/former-keys/", "/v1/unknown/");
+    scene.connect_within(&[proxy.url()], 2);
+    scene.fails(&call, "timed_out");
+
+    scene.settle();
+    scene.connect_to_all();
+    assert_eq!(scene.ok(&read("history", &key)), json!([]));
+}
+
+fn a_write_outlasts_a_silent_round_of_heights(scene: &mut Scene<'_>) {
+    let is_silent = Arc::new(AtomicBool::new(false));
+    let is_next_silent = Arc::clone(&is_silent);
+    let ask = move |path: &str| {
+        if path.starts_with("/v1/status") && is_next_silent.swap(false, Ordering::Relaxed) {
+            // A client waits for a status for 2 seconds.
+            std::thread::sleep(Duration::from_secs(3));
+        }
+        path.to_owned()
+    };
+    let slow = Liar::new(&scene.members[0], ask, |_, line| line.to_owned());
+
+    scene.connect_only_to(slow.url());
+    is_silent.store(true, Ordering::Relaxed);
+    scene.ok(&put(&scene.key("patient"), "1"));
 }
 
 /// A faulty member holds back the first attempt until the new key has executed the retry.
