@@ -302,7 +302,7 @@ impl EpochKeys {
     }
 }
 
-fn zero_nonce() -> Nonce {
+pub(crate) fn zero_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
 

@@ -20,6 +20,7 @@ mod error;
 #[cfg(feature = "grants")]
 mod grant;
 mod mac;
+mod own_file;
 mod reading_key;
 mod space;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub use self::envelope::{CONTENT_BYTES_MAX, Header, Opened, Sealed};
 pub use self::error::Error;
 #[cfg(feature = "grants")]
 pub use self::grant::ReadingSecret;
+pub use self::own_file::{open_own_file, seal_own_file};
 pub use self::reading_key::{READING_KEY_BYTES, ReadingKey};
 pub use self::space::{Epoch, EpochKeys, Names, Space};
 

@@ -1,8 +1,9 @@
 //! Saves the running sums of large groups in a writer's keystore, so that a later process, such as
 //! the next command, checks only the versions that have been written since.
 //!
-//! The file has only what this key has checked itself, and no erasable amount. It is a cache: if it
-//! is missing, damaged or cannot answer a question, the group is checked from its start.
+//! The file is encrypted. It has only what this key has checked itself, and no erasable amount. It
+//! is a cache: if it is missing, damaged or cannot answer a question, the group is checked from its
+//! start.
 //!
 //! Invariants:
 //! - All versions up to the time of a base are sound. Enforced by `base_of`.
@@ -15,6 +16,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use consortium_confidential::{open_own_file, seal_own_file};
 use consortium_engine_client::unstable::{lock, random_bytes};
 use consortium_records::unstable::{Measure, Total};
 use consortium_rulebook::{PrivateTotal, Rulebook};
@@ -184,6 +186,12 @@ impl Opening {
         Some(directory.ok()?.join(name))
     }
 
+    fn read_sums(&self) -> Option<File> {
+        let seed = self.ledger.reader.secret.as_ref()?.seed();
+        let text = open_own_file(seed, &fs::read(self.sums_path()?).ok()?)?;
+        serde_json::from_slice(&text).ok()
+    }
+
     /// Takes over what an earlier process has saved, before the first write under `book`.
     pub(super) fn load_sums(&self, book: &Rulebook) {
         let reader = &self.ledger.reader;
@@ -193,9 +201,7 @@ impl Opening {
         }
         saved.is_loaded = true;
 
-        let text = self.sums_path().and_then(|path| fs::read(path).ok());
-        let file = text.and_then(|text| serde_json::from_slice(&text).ok());
-        saved.file = file.unwrap_or_default();
+        saved.file = self.read_sums().unwrap_or_default();
 
         reader.sound_versions.add(&saved.file.inputs);
         for base in &saved.file.bases {
@@ -228,9 +234,13 @@ impl Opening {
         // Several processes can write at once, so each needs a draft of its own. A failure only
         // makes the next process slower.
         let text = reader.saved_sums.add(bases, self.sound_versions());
-        if let (Some(path), Ok(random)) = (self.sums_path(), random_bytes::<8>()) {
-            let draft = path.with_extension(format!("{}.draft", hex::encode(random)));
-            write_then_rename(&draft, &path, &text, FileMode::OwnerOnly).ok();
+        if let Some(secret) = &reader.secret
+            && let Some(path) = self.sums_path()
+            && let Ok(salt) = random_bytes::<32>()
+        {
+            let file = seal_own_file(secret.seed(), &salt, text);
+            let draft = path.with_extension(format!("{}.draft", hex::encode(&salt[..8])));
+            write_then_rename(&draft, &path, &file, FileMode::OwnerOnly).ok();
         }
     }
 
