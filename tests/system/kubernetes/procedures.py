@@ -85,6 +85,7 @@ def close_books() -> None:
 
     perform("Close finished records")
     for name in PARTNERS:
+        outside(f"archive {name}-books --dir {name}")
         outside(f"space close people/2026/ --archive {name}-books --dir {name}")
     show = "space show people/ -o json --dir bob"
     until("the members have dropped the keys", lambda: '"closed"' in outside(show))

@@ -91,6 +91,8 @@ pub struct Options {
     pub members: Vec<Member>,
     /// Whether one person runs all members, which then share one archive.
     pub is_test_ledger: bool,
+    /// Whether the members belong to a test ledger, where a closing can begin their first archive.
+    pub has_test_members: bool,
 }
 
 /// A member whose identity key is on this machine.
@@ -493,8 +495,8 @@ pub(crate) async fn can_close(ledger: &Ledger) -> Result<bool, AccessError> {
     Ok(rules_as_to(ledger, feature).await?.has(feature))
 }
 
-/// Fails if the members of the run have archives, and `url` is none of them. A mistyped address
-/// would otherwise get a book that nobody backs up.
+/// Fails unless `url` is an archive of the run's members. A mistyped address would
+/// otherwise get a book that nobody backs up.
 fn check_own_archive(ledger: &Ledger, options: &Options, url: &str) -> Result<(), AccessError> {
     let chain = ledger.need_genesis()?.chain();
     let mut own = options.job_archives.clone();
@@ -503,8 +505,14 @@ fn check_own_archive(ledger: &Ledger, options: &Options, url: &str) -> Result<()
         own.extend(noted.flatten().map_err(AccessError::Locations)?);
     }
 
+    // A run without members confirms no copy, so no record is dropped because of it.
+    let is_test = options.is_test_ledger || options.has_test_members;
+    if own.is_empty() && (is_test || options.members.is_empty()) {
+        return Ok(());
+    }
+
     let wanted = place_of(url);
-    if own.is_empty() || own.iter().any(|known| place_of(known) == wanted) {
+    if own.iter().any(|known| place_of(known) == wanted) {
         return Ok(());
     }
     let own = own.iter().map(|known| place_of(known)).collect();

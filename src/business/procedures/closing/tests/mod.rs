@@ -378,6 +378,13 @@ async fn each_state_of_a_closing_has_one_next_step() {
 async fn interrupted_closings_leave_books_with_exactly_the_values_that_are_not_forgotten() {
     let scene = Scene::start(1).await;
     scene.create_space("plain/", false).await;
+    let without_archive = Options {
+        job_archives: BTreeSet::new(),
+        ..scene.options(0, "plain/")
+    };
+    let refused = Close::new(&scene.ledger, without_archive, Local(scene.members.clone()));
+    assert!(matches!(refused, Err(AccessError::OtherArchive { .. })));
+
     let runs = scene.close(scene.options(0, "plain/")).await;
     assert_eq!(
         runs.steps,

@@ -210,6 +210,11 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
         AccessError::Rulebook(error) => entry_advice::of_entries(*error, Some(targets), None),
         AccessError::Book(error) => error.explain(),
         AccessError::Anchor(error) => error.explain(),
+        AccessError::OtherArchive { own } if own.is_empty() => Failure::refused(
+            ErrorName::ForeignBook,
+            "a book can go only to this member's own archive, and it has none",
+            "first run `consortium archive URL --dir MEMBER_DIR`, or leave out --archive",
+        ),
         AccessError::OtherArchive { own } => Failure::refused(
             ErrorName::ForeignBook,
             format!(

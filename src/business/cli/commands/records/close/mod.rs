@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_admin::Cluster;
+use consortium_admin::{CLUSTER_FILE, Cluster};
 use consortium_blocks::time;
 use consortium_business_procedures::closing::{
     Close, Companions, Contents, Event, Member, Options, Outcome, Signers, Step, Task, Turn,
@@ -179,6 +179,9 @@ fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Option
     let job_archives = members
         .iter()
         .flat_map(|member| jobs::archive_names(&member.dir));
+    let has_test_members = members
+        .iter()
+        .all(|member| member.dir.join("..").join(CLUSTER_FILE).exists());
     Ok(Options {
         prefix,
         archive: args.written_archive().map(str::to_owned),
@@ -189,6 +192,7 @@ fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Option
         is_dry_run: args.preview.dry_run,
         is_forced: args.force,
         members,
+        has_test_members,
         is_test_ledger: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
     })
 }
