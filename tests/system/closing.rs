@@ -449,7 +449,7 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     run("alice", "space create claims/ --writers bob --forgettable");
     run("bob", &write("claims/2026/1"));
     run("", "space close claims/2026/ --archive books");
-    let vote = run("alice", "quota remove-data alice");
+    let vote = run("alice", "space remove claims/ --entries --vote");
     assert_eq!(
         column(&vote["effect"], "erased_books", "prefix"),
         json!(["claims/2026/"])

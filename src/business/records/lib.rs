@@ -391,6 +391,7 @@ impl Application for Records {
         let counter = Counter {
             draft: &mut self.draft,
             totals: &mut self.spaces.totals,
+            closings: &self.spaces.closings,
             block,
             work: 0,
         };

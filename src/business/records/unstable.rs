@@ -15,6 +15,7 @@ pub use super::encoding::protections::{DeclaredGroup, Protection};
 pub use super::encoding::reader_operations::successor_name;
 pub use super::encoding::references::Reference;
 pub use super::encoding::rejection::{Cause, Rejection};
+pub use super::encoding::space::is_held_by_others;
 pub use super::encoding::total_keys::TOTALS;
 pub use super::encoding::totals::{
     INCOMPLETE_TOTALS, Measure, TOTALS_MAX, Total, ZERO_TOTAL, incomplete_key_of, is_total_key,

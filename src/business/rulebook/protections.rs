@@ -98,10 +98,10 @@ impl Rulebook {
                 .any(|input| overlaps(input))
     }
 
-    /// Returns a count for each reference that the members can see, if its target can be deleted.
+    /// Returns a count for each reference whose target can be deleted.
     fn reference_counts(&self) -> Vec<Total> {
         let mut counts = Vec::new();
-        for space in self.spaces.iter().filter(|space| space.is_enforced()) {
+        for space in &self.spaces {
             for (path, field) in paths(&space.fields) {
                 if let Kind::Reference { space: name } = &field.kind
                     && self.space(name).is_deletable

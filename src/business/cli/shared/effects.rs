@@ -176,12 +176,12 @@ fn account_findings(effect: &Effect) -> Vec<String> {
             prefixes(&effect.kept_spaces)
         ));
     }
-    lines.push(
-        "Not counted: the account's earlier versions, and any space that it has handed over \
-         but still pays for. They are removed too."
-            .into(),
-    );
     if effect.spared.is_empty() {
+        lines.push(
+            "Not counted: the account's earlier versions, and any space that it has handed over \
+             but still pays for. They are removed too."
+                .into(),
+        );
         lines.push(
             "It deletes every record whose last change the account made or proposed, even if \
          another company created or holds it. To keep such a record, another company must \

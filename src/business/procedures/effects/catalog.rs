@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
+use consortium_records::unstable::is_held_by_others;
 use consortium_records::{
     FieldSpace, Keep, LIMIT_MAX, Operation, Phase, Query, RULEBOOK, Range, Space, SpaceChange,
     is_for_fields,
@@ -27,7 +28,7 @@ pub(super) struct Catalog {
     /// Whether the rulebook protects each prefix that it declares. This is read only for the
     /// removal of an account.
     declared: BTreeMap<Bytes, bool>,
-    /// Whether the ledger's format lets the rulebook's records outlast the removal of an account.
+    /// Whether the ledger's format lets the records of others outlast the removal of an account.
     pub(super) has_protections: bool,
     /// The prefixes that such a removal keeps, each with whether it loses its owner's records.
     lasting: BTreeMap<Bytes, bool>,
@@ -158,11 +159,26 @@ impl Catalog {
                 spared.insert(prefix.clone());
             }
         }
+
+        let undeclared = self.spaces.values();
+        let shared = undeclared.filter(|space| self.is_undeclared_and_shared(subject, space));
+        spared.extend(shared.map(|space| space.prefix.clone()));
         spared
     }
 
+    fn is_undeclared_and_shared(&self, subject: &Subject, space: &Space) -> bool {
+        let Subject::Account(account) = subject else {
+            return false;
+        };
+        self.has_protections
+            && !self.lasting.contains_key(&space.prefix)
+            && is_held_by_others(space, account)
+    }
+
     fn removes(&self, subject: &Subject, space: &Space) -> bool {
-        covers(subject, space) && !self.lasting.contains_key(&space.prefix)
+        covers(subject, space)
+            && !self.lasting.contains_key(&space.prefix)
+            && !self.is_undeclared_and_shared(subject, space)
     }
 
     /// Returns whether `subject` removes `space` together with the entries of all its writers.

@@ -204,24 +204,30 @@ async fn an_effect_names_the_entries_rules_agreements_and_books_that_a_step_reac
     expected.entries = tally([0, 1]);
     assert_eq!(effect, expected);
 
-    // The owner's data takes the partner's claims with it, including the closed ones.
+    // A vote on the owner's data leaves the spaces that its partner writes to.
     let remove_account = json!({"remove_account": {"account": "member-0"}});
-    let remove_claims = json!({"remove_space": {"prefix": "claims/"}});
-    for (operation, entries, spaces) in [(remove_account, [2, 3], 3), (remove_claims, [0, 3], 1)] {
-        let effect = scene.effect_of(operation).await.unwrap();
-        assert_eq!(effect.entries, tally(entries));
-        assert_eq!(effect.erased, tally([0, 3]));
-        assert_eq!(effect.spaces.len(), spaces);
-        assert_eq!(effect.cancelled_closings, ["claims/2025/"]);
+    let effect = scene.effect_of(remove_account).await.unwrap();
+    assert_eq!(effect.entries, tally([0, 0]));
+    assert_eq!(
+        Vec::from_iter(effect.spared),
+        ["bills/", "claims/", "packs/", "zone"]
+    );
+    assert!(effect.spaces.is_empty() && effect.erased_books.is_empty());
 
-        let book = ErasedBook {
-            prefix: "claims/2024/".into(),
-            entries: Some(tally([0, 1])),
-            dropped_keys: 1,
-            writers: [Who::Everybody].into(),
-        };
-        assert_eq!(effect.erased_books, [book]);
-    }
+    // The removal of the space takes the partner's claims with it, including the closed ones.
+    let remove_claims = json!({"remove_space": {"prefix": "claims/"}});
+    let effect = scene.effect_of(remove_claims).await.unwrap();
+    assert_eq!(effect.entries, tally([0, 3]));
+    assert_eq!(effect.erased, tally([0, 3]));
+    assert_eq!(effect.spaces.len(), 1);
+    assert_eq!(effect.cancelled_closings, ["claims/2025/"]);
+    let book = ErasedBook {
+        prefix: "claims/2024/".into(),
+        entries: Some(tally([0, 1])),
+        dropped_keys: 1,
+        writers: [Who::Everybody].into(),
+    };
+    assert_eq!(effect.erased_books, [book]);
 
     // The other votes
     let packs = || Bytes::from("packs/");

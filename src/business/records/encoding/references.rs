@@ -13,6 +13,10 @@ use super::form::{FormError, copy, read_name, write_name};
 use super::space::PREFIX;
 use super::total_keys::GROUP_BYTES_MAX;
 
+/// The group that has an entry if records were closed before the count began. No reference names
+/// it, because it is not UTF-8.
+pub(crate) const UNCOUNTED: &[u8] = b"\xff";
+
 /// A field whose text names a record of another space.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {

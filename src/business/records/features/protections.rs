@@ -6,7 +6,7 @@
 //! they assume that it has. The texts are part of certified results, so they must not change.
 //!
 //! Invariants, from format 7:
-//! - A record is not deleted while another refers to it. Enforced by `check_unreferenced`.
+//! - A record is not deleted while another may refer to it. Enforced by `check_unreferenced`.
 //! - Only a present reader of a stranded field lets its part go. Enforced by `check_moved_fields`.
 //! - Neither a document nor a fixed field is erased against the rulebook. Enforced by
 //!   `check_erasable`.
@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consortium_application::{Outcome, Signer};
 use consortium_blocks::Feature;
+use consortium_confidential::PRIVATE;
 
 use super::step::Step;
 use crate::encoding::code::{Code, refused};
@@ -26,11 +27,11 @@ use crate::encoding::erasure_counts::erasure_count_key;
 use crate::encoding::fields::{fields_of, string_in};
 use crate::encoding::private_fields::{PartReference, record_of_part, references_in};
 use crate::encoding::protections::{DeclaredGroup, Protection};
-use crate::encoding::references::group_of;
+use crate::encoding::references::{UNCOUNTED, group_of};
 use crate::encoding::rows::{self, ERASED};
 use crate::encoding::rulebook_consent::SpaceTransition;
 use crate::state::eras::{When, when};
-use crate::state::totals::Shifts;
+use crate::state::totals::{Kept, Shifts};
 
 /// A field whose value may be only in a part of another group than its present one.
 struct Stranded {
@@ -67,17 +68,52 @@ impl Step<'_, '_> {
                 Some(shift) => shift.applied_to(stored.as_deref()),
                 None => stored,
             };
-            if count.is_some() && self.value_of(key)?.is_some() {
+            let (record, refers) = if count.is_some() {
+                ("a record", "refers")
+            } else if self.hides_values(&kept.total.source) {
+                ("a record that the members cannot read", "may refer")
+            } else if self.is_older_than_count(key, &kept)? {
+                ("a closed record", "may refer")
+            } else {
+                continue;
+            };
+
+            if self.value_of(key)?.is_some() {
                 let source = String::from_utf8_lossy(&kept.total.source);
                 let why = format!(
-                    "the record cannot be deleted, because the field {} of a record under \
-                     {source} refers to it",
+                    "the record cannot be deleted, because the field {} of {record} under \
+                     {source} {refers} to it",
                     reference.path
                 );
                 return Err(self.refused_in_space(key, Code::Fixed, &why));
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the space at `prefix` is confidential or forgettable.
+    fn hides_values(&self, prefix: &[u8]) -> bool {
+        let space = self.spaces.at(prefix);
+        prefix.starts_with(PRIVATE.as_bytes())
+            || space.is_some_and(|space| space.rules.is_forgettable)
+    }
+
+    /// Returns whether `count` has missed closed records, and `key` may have existed in their time.
+    fn is_older_than_count(&mut self, key: &[u8], count: &Kept) -> Result<bool, Outcome> {
+        if !self.spaces.closings.has_dropped(&count.total.source) {
+            return Ok(false);
+        }
+
+        self.meter.keys(2)?;
+        let Some(mark) = self.head(&[&count.prefix[..], UNCOUNTED].concat(), false)? else {
+            return Ok(false);
+        };
+        let Some(head) = self.head(key, false)? else {
+            return Ok(false);
+        };
+
+        let oldest = self.draft.oldest(key, &head).unwrap_or(head.version);
+        Ok(oldest.number > 1 || when(&oldest) <= when(&mark.version))
     }
 
     fn check_moved_fields(&mut self, key: &[u8], new: Option<&[u8]>) -> Result<(), Outcome> {

@@ -11,8 +11,8 @@
 //!   `a_vote_removes_a_forgettable_space_and_has_its_values_erased`.
 //! - Frozen keys are skipped. A vote first cancels the closings that it affects, if they have not
 //!   begun to drop. Enforced by `each_row` and `cancel_closings`.
-//! - From format 7, a vote on a company's data leaves the spaces of a rulebook, and the records in
-//!   them that others may hold. Tested by `a_vote_removes_only_the_records_of_own_spaces`.
+//! - From format 7, a vote on a company's data leaves the spaces of a rulebook, and all records
+//!   that others may hold. Tested by `a_vote_removes_only_the_records_of_own_spaces`.
 //! - The constants determine the state after each block, so they must not change. Tested by
 //!   `pages_removals_and_expiry_are_bounded_in_each_block`.
 
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_application::{Block, Signer};
 use consortium_blocks::Feature;
+use consortium_blocks::quota::UNNAMED;
 
 use super::totals::removal_work;
 use super::{closer, confidential, rules};
@@ -31,7 +32,7 @@ use crate::encoding::rows::{
     WRITE_TIME,
 };
 use crate::encoding::rulebook::{RULEBOOK_PARTIES, RulebookParties, is_rulebook_history};
-use crate::encoding::space::Space;
+use crate::encoding::space::{Space, is_held_by_others};
 use crate::encoding::totals::is_total_key;
 use crate::state::draft::Draft;
 use crate::state::removals::{Kind, Removals, claim_body, is_evicted, read_claim};
@@ -365,17 +366,24 @@ impl Remover<'_> {
         let Some(space) = self.spaces.of(record) else {
             return false;
         };
+        if !self.draft.has(Feature::ProtectedRecords) {
+            return false;
+        }
+
+        if self.spaces.eras.last_with(record).is_none() {
+            // Rules can ask for the signatures of other companies.
+            let has_rules = account != UNNAMED && self.spaces.ruled.of(record).is_some();
+            return has_rules || is_held_by_others(space, account);
+        }
         let is_owner = space.owner.member() == Some(account);
-        self.draft.has(Feature::ProtectedRecords) && self.spaces.eras.spares(record, is_owner)
+        self.spaces.eras.spares(record, is_owner)
     }
 
     /// Returns whether the space at `prefix` outlasts the removal of its owner's data, because the
     /// rulebook declares it, or because records that stay need it.
     fn is_lasting(&self, prefix: &[u8], account: &str) -> bool {
-        let Some(declarations) = &self.spaces.declarations else {
-            return false;
-        };
-        let is_declared = declarations.fields_of(prefix).is_some();
+        let declarations = self.spaces.declarations.as_ref();
+        let is_declared = declarations.is_some_and(|all| all.fields_of(prefix).is_some());
         self.draft.has(Feature::ProtectedRecords)
             && (is_declared || is_for_fields(prefix) || self.is_spared(prefix, account))
     }

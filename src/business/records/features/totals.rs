@@ -22,10 +22,12 @@ use crate::encoding::closing::marker;
 use crate::encoding::code::{Code, refused};
 use crate::encoding::fields::fields_of;
 use crate::encoding::paid::Stamp;
+use crate::encoding::references::UNCOUNTED;
 use crate::encoding::rows::{self, ENTRY, Head, Version};
 use crate::encoding::totals::{Measure, Progress, Total};
 use crate::encoding::transaction::Transaction;
 use crate::merkle::tree::LEAF_BYTES_MAX;
+use crate::state::closings::Closings;
 use crate::state::draft::Draft;
 use crate::state::totals::{Kept, Shifts, Totals};
 
@@ -244,6 +246,7 @@ fn first_progress(total: &Total) -> Option<Progress> {
 pub(crate) struct Counter<'a> {
     pub(crate) draft: &'a mut Draft,
     pub(crate) totals: &'a mut Totals,
+    pub(crate) closings: &'a Closings,
     pub(crate) block: &'a Block<'a>,
     /// The work that has been done in this block.
     pub(crate) work: u64,
@@ -282,6 +285,9 @@ impl Counter<'_> {
 
     /// Counts one batch of records, beginning at the key `next`.
     fn count(&mut self, kept: &Arc<Kept>, next: &[u8]) -> Option<Progress> {
+        if *next == kept.total.source[..] {
+            self.note_uncounted_references(kept);
+        }
         let (batch, next) = self.read_batch(&kept.total.source, next);
 
         // Each entry is written once for the batch, at the expense of its last record's writer.
@@ -325,6 +331,22 @@ impl Counter<'_> {
         }
 
         next.map(|next| Progress::Counting { next })
+    }
+
+    /// Marks a new count of references that cannot see the records which have been closed.
+    fn note_uncounted_references(&mut self, kept: &Arc<Kept>) {
+        let is_of_references = matches!(kept.total.measure, Measure::References(_));
+        if !is_of_references || !self.closings.has_dropped(&kept.total.source) {
+            return;
+        }
+
+        let mut mark = Shifts::default();
+        mark.add(kept, UNCOUNTED, 1);
+        for (key, shift) in &mark.0 {
+            self.work += self.draft.row_work(&rows::row(ENTRY, key));
+            self.draft
+                .shift_total(key, shift, &Version::voted(self.block));
+        }
     }
 
     /// Removes one batch of the entries under `prefix`. `kept` is their total, if it has returned.

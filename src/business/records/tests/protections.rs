@@ -164,6 +164,37 @@ fn a_record_is_deleted_only_when_nothing_refers_to_it() {
 }
 
 #[test]
+fn a_record_is_not_deleted_if_a_reference_to_it_cannot_be_seen() {
+    let mut ledger = ledger();
+    let spaces = [forgettable("invoices/"), shared("orders/")];
+    ledger.protect(&spaces, &[references("order")]);
+    assert_eq!(ledger.says("alice", put("orders/1", "{}")), "done");
+    assert_eq!(ledger.says("alice", del("orders/1")), "fixed");
+}
+
+#[test]
+fn records_that_were_closed_before_the_count_protect_the_targets_of_their_time() {
+    let mut ledger = ledger();
+    let spaces = [shared("invoices/"), shared("orders/")];
+    ledger.protect(&spaces, &[]);
+    assert_eq!(ledger.says("alice", put("orders/1", "{}")), "done");
+    let invoice = put("invoices/2026/1", r#"{"order":"1"}"#);
+    assert_eq!(ledger.says("alice", invoice), "done");
+
+    let all = std::mem::replace(&mut ledger.members, ["alice", "bob"].map(Arc::from).into());
+    ledger.close_and_confirm("invoices/2026/");
+    ledger.reach(b"invoices/2026/", Phase::Closed);
+    ledger.members = all;
+
+    ledger.protect(&spaces, &[references("order")]);
+    for order in ["orders/1", "orders/2", "orders/2"] {
+        assert_eq!(ledger.says("alice", put(order, "{}")), "done");
+    }
+    assert_eq!(ledger.says("alice", del("orders/1")), "fixed");
+    assert_eq!(ledger.says("alice", del("orders/2")), "done");
+}
+
+#[test]
 fn the_owner_erases_a_document_only_if_the_rulebook_declares_it_as_erasable() {
     let mut ledger = ledger();
     let mut pieces = forgettable(PIECES);
@@ -216,6 +247,36 @@ fn a_vote_removes_only_the_records_of_own_spaces() {
     for key in ["orders/1", "packs/1", &part] {
         let version = ledger.newest(key).expect(key);
         assert!(version.value.is_some() && !version.is_forgotten, "{key}");
+    }
+}
+
+#[test]
+fn without_a_rulebook_a_vote_removes_only_what_no_other_company_can_write() {
+    let mut ledger = ledger();
+    let rule = json!({"message": "signed", "expression": "signed('alice') || signed('bob')"});
+    for (owner, prefix, writers, more) in [
+        ("alice", "own/", &["alice"][..], json!({})),
+        ("alice", "ruled/", &["alice"], json!({"rules": [rule]})),
+        ("alice", "shared/", &["alice", "bob"], json!({})),
+        ("bob", "theirs/", &["everybody"], json!({})),
+    ] {
+        assert_eq!(ledger.says(owner, create(prefix, writers, more)), "done");
+        assert_eq!(
+            ledger.says("alice", put(&format!("{prefix}1"), "{}")),
+            "done"
+        );
+    }
+    assert_eq!(ledger.says("stranger", put("theirs/junk", "{}")), "done");
+
+    for account in ["alice", ""] {
+        ledger.vote_to_remove(Operation::RemoveAccount(account.into()));
+    }
+    assert_eq!(ledger.records.spaces.len(), 3);
+    for key in ["own/1", "theirs/junk"] {
+        assert_eq!(ledger.newest(key), None, "{key}");
+    }
+    for key in ["ruled/1", "shared/1", "theirs/1"] {
+        assert!(ledger.newest(key).expect(key).value.is_some(), "{key}");
     }
 }
 

@@ -57,6 +57,11 @@ fn references_are_counted_from_format_7_if_their_target_can_be_deleted() {
     assert_eq!(paths("", 7), ["items.note", "note"]);
     assert!(paths("deletable = false", 7).is_empty());
     assert!(paths("", 6).is_empty());
+
+    for hiding in ["forgettable = true", "readers = ['bob']"] {
+        let settings = format!("{hiding}\nfields.earlier.refers_to = 'notes'");
+        assert_eq!(paths(&settings, 7).len(), 3, "{hiding}");
+    }
 }
 
 #[test]

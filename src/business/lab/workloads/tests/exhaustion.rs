@@ -112,9 +112,9 @@ fn encoded(operation: &records::Operation) -> Vec<u8> {
     operation.to_bytes().expect("short")
 }
 
-fn space(prefix: String) -> Vec<u8> {
+fn space(prefix: String, writer: Who) -> Vec<u8> {
     let rules = Rules {
-        writers: [Who::Everybody].into(),
+        writers: [writer].into(),
         ..Rules::default()
     };
     encoded(&records::Operation::CreateSpace(prefix.into(), rules))
@@ -137,7 +137,8 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     }));
     siege.flood(&hostile, 14, |_| many_keys.clone());
     assert_eq!(siege.result(&hostile), None);
-    siege.flood(&hostile, 70, |it| space(format!("x{it}/")));
+    let own = Who::Member(format!("member-{}", siege.hostile));
+    siege.flood(&hostile, 70, |it| space(format!("x{it}/"), own.clone()));
     assert_eq!(siege.result(&hostile), FULL);
     siege.flood(&hostile, 100, |it| put(&format!("x0/{it}"), 0));
     assert_eq!(siege.result(&hostile), FULL);
@@ -160,7 +161,7 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     let id = MemberId::of(&hostile.public());
     for member in siege.honest.clone() {
         let write = put(&format!("of-{member}/a"), 10_000);
-        for operation in [space(format!("of-{member}/")), write] {
+        for operation in [space(format!("of-{member}/"), Who::Everybody), write] {
             assert_eq!(siege.submit(member, operation), Some(0));
         }
     }

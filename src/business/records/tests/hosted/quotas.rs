@@ -94,9 +94,9 @@ fn put(key: &str, bytes: usize) -> Vec<u8> {
     kv::Operation::Put { key, value }.to_bytes().expect("short")
 }
 
-fn space(prefix: String) -> Vec<u8> {
+fn space(prefix: String, writer: &str) -> Vec<u8> {
     let rules = Rules {
-        writers: [Who::Everybody].into(),
+        writers: [Who::Member(writer.into())].into(),
         ..Rules::default()
     };
     let operation = records::Operation::CreateSpace(prefix.into(), rules);
@@ -106,7 +106,7 @@ fn space(prefix: String) -> Vec<u8> {
 #[test]
 fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_it_out() {
     let mut member = Member::new();
-    let spaces = (0..70).map(|it| space(format!("x{it}/")));
+    let spaces = (0..70).map(|it| space(format!("x{it}/"), "mallory"));
     assert_eq!(member.block(MALLORY, spaces), FULL);
     let keys = (0..100).map(|it| put(&format!("x0/{it:0226}"), 0));
     assert_eq!(member.block(MALLORY, keys), FULL);
@@ -126,7 +126,10 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     let removal = records::Operation::RemoveAccount("mallory".into()).to_bytes();
     let removal = Act::MoveApplication(Bytes::from(removal.expect("short")));
     for (who, name) in (0..MALLORY).zip(NAMES) {
-        assert_eq!(member.block(who, [space(format!("{name}/"))]), Some(0));
+        assert_eq!(
+            member.block(who, [space(format!("{name}/"), name)]),
+            Some(0)
+        );
         assert_eq!(
             member.block(who, [put(&format!("{name}/a"), 10_000)]),
             Some(0)
