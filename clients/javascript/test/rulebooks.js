@@ -29,16 +29,16 @@ test("only the parties read a private field, and no request contains it", async 
   const [bob, carol] = [await clientOf(ledger, "bob"), await clientOf(ledger, "carol")];
 
   const parties = { seller: "alice", buyer: "bob" };
-  const invoice = { ...parties, total: 6543.21, contact: "Ada Lovelace" };
+  const invoice = { ...parties, amount: 6543.21, contact: "Ada Lovelace" };
   await alice.entries().writeJson("invoices/1", invoice);
   assert.deepEqual((await bob.entries().read("invoices/1")).json(), invoice);
   const outside = await carol.entries().read("invoices/1");
   assert.deepEqual(outside.json(), parties);
-  assert.deepEqual(outside.hiddenFields.map(({ name }) => name).sort(), ["contact", "total"]);
+  assert.deepEqual(outside.hiddenFields.map(({ name }) => name).sort(), ["amount", "contact"]);
 
-  await assert.rejects(alice.entries().set("invoices/1", { total: 7000 }), /the total never rises/);
-  await alice.entries().set("invoices/1", { total: 110 });
-  assert.equal((await bob.entries().read("invoices/1")).json().total, 110);
+  await assert.rejects(alice.entries().set("invoices/1", { amount: 7000 }), /the amount never rises/);
+  await alice.entries().set("invoices/1", { amount: 110 });
+  assert.equal((await bob.entries().read("invoices/1")).json().amount, 110);
 
   // The older calls take the same path.
   await alice.put("invoices/2", JSON.stringify(invoice));

@@ -23,7 +23,7 @@ fn lines(articles: impl IntoIterator<Item = u32>) -> Value {
 /// has 1,000 lines.
 fn invoice(fields: &Value) -> Example {
     let mut new = json!({"order": "PO-2023-17", "status": "paid", "delivered": "2023-10-16",
-        "due": "2023-11-15", "amount": 12.5, "total": 20, "lines": lines([1, 999])});
+        "due": "2023-11-15", "amount": 12.5, "net": 20, "lines": lines([1, 999])});
     let changed = fields.as_object().unwrap().clone();
     new.as_object_mut().unwrap().extend(changed);
     let mut example = write(None, Some(&new.to_string()), "alice");
@@ -38,10 +38,10 @@ fn invoice(fields: &Value) -> Example {
 fn the_rules_about_invoices_do_what_they_say() {
     for (fields, expected) in [
         (json!({}), ""),
-        (json!({"total": 20.0}), ""),
-        (json!({"total": 300, "lines": lines(970..1000)}), ""),
-        (json!({"total": 1000, "lines": lines(0..100)}), ""),
-        (json!({"total": 21}), "the total is the sum of the lines"),
+        (json!({"net": 20.0}), ""),
+        (json!({"net": 300, "lines": lines(970..1000)}), ""),
+        (json!({"net": 1000, "lines": lines(0..100)}), ""),
+        (json!({"net": 21}), "the net is the sum of the lines"),
         (json!({"amount": -0.01}), "the amount is positive"),
         (
             json!({"due": "2023-11-14"}),
@@ -93,16 +93,16 @@ fn the_rules_about_invoices_do_what_they_say() {
 
 #[test]
 fn the_rules_about_accounts_do_what_they_say() {
-    let (foreign, total) = (
+    let (foreign, sum) = (
         "members write only their own accounts",
-        "a transfer preserves the total",
+        "a transfer preserves the sum",
     );
     for (signer, new, other, expected) in [
         ("bob", Some("0.1"), "0.2", ""),
         ("bob/shop", None, "0.30", ""),
         ("bo", Some("0.1"), "0.2", foreign),
-        ("bob", Some("0.1"), "0.21", total),
-        ("bob", None, "0", total),
+        ("bob", Some("0.1"), "0.21", sum),
+        ("bob", None, "0", sum),
     ] {
         let mut example = write(Some("0.3"), new, signer);
         example.key = "accounts/bob/1".to_owned();
