@@ -11,6 +11,7 @@ use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::actions::constants;
 use crate::api::{self, FieldType};
+use crate::config::ALL_SPACES;
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::problem::Problem;
@@ -54,6 +55,8 @@ impl Desk {
             let actions = space.actions.iter();
             let rules = space.written_rules.iter().cloned();
             let key_fields = space.key.iter().flat_map(|key| key.fields());
+            let erasable = view.fields().filter(|field| has_erasable_data(field));
+            let may_erase = self.require_eraser(caller, space, &book);
             spaces.push(api::Space {
                 name: space.name.clone(),
                 prefix: text_of(&space.prefix),
@@ -83,6 +86,9 @@ impl Desk {
                 is_writer,
                 write_obstacle,
                 may_approve: caller.may(Right::Approve, &book, &space.name),
+                is_forgettable: space.settings.is_forgettable,
+                erasable_fields: erasable.map(|field| field.name.clone()).collect(),
+                erase_obstacle: may_erase.err().map(|problem| problem.message),
                 approvers: self.approvers_max(&space.name, &book),
             });
         }
@@ -92,11 +98,18 @@ impl Desk {
             title: rulebook.and_then(Rulebook::title).map(str::to_owned),
             labels: rulebook.map(Rulebook::labels).cloned().unwrap_or_default(),
             time_zone: rulebook.and_then(Rulebook::time_zone).map(str::to_owned),
+            has_full_proofs: caller.may(Right::Prove, &book, ALL_SPACES),
             members: members.into_iter().collect(),
             has_partners: book.has_partners(),
             spaces,
         })
     }
+}
+
+fn has_erasable_data(field: &Field) -> bool {
+    field.is_erasable
+        || field.has_erasable_content
+        || matches!(&field.kind, Kind::Lines(columns) if columns.iter().any(has_erasable_data))
 }
 
 fn show_columns(figure: &Figure, space: &Space) -> Vec<api::SpaceTotal> {

@@ -2,6 +2,8 @@
 //!
 //! A download is checked against its digest before its first byte is sent, and it stays in memory.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consortium_business_procedures::documents::acceptance::{self, Proposed};
 use consortium_business_procedures::documents::fields::{self, Found};
@@ -9,18 +11,20 @@ use consortium_business_procedures::documents::{self, Destination, Error};
 use consortium_client::entries::Content;
 use consortium_documents::Document;
 use consortium_records::{Agreement, Update};
+use consortium_rulebook::Space;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, whole_key};
 
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 const NAME_BYTES_MAX: usize = 255;
+/// Each costs a request to the members. For any further one, only a download tells of its erasure.
+const CHECKED_DOCUMENTS_MAX: usize = 64;
 
 impl Desk {
     /// `key` is that of the record which will get the document, if it is known.
@@ -67,16 +71,16 @@ impl Desk {
         let view = caller.view(Right::Read, &book, space)?;
         let key = whole_key(view.space(), key);
 
-        let is_wanted = |document: &Document| {
-            document.sha256() == sha256 && name.as_ref().is_none_or(|name| document.name() == name)
-        };
         for entry in self.versions(&key, version, 1).await? {
             let row = Row::of(entry, view.space());
             let row = view.of(&row);
-            if let Some(record) = row.object().or_else(|| Json::parse(row.text()?)) {
-                let mut all = documents_in(&record).into_iter();
-                if let Some((_, found)) = all.find(|(_, document)| is_wanted(document)) {
-                    return Ok(found);
+            let value = row.object().map(|object| object.to_string().into());
+            let value = value.or(row.text().cloned()).unwrap_or_default();
+            for Found { document, .. } in fields::documents_in(&value) {
+                if document.sha256() == sha256
+                    && name.as_ref().is_none_or(|name| document.name() == name)
+                {
+                    return Ok(document);
                 }
             }
         }
@@ -137,6 +141,47 @@ impl Desk {
         Err(book.locate(problem, key))
     }
 
+    /// Notes in `records` which of their documents are erased, because only the pieces show that.
+    pub(crate) async fn mark_erased_documents(&self, records: &mut [api::Record], space: &Space) {
+        if !space.has_erasable_documents() {
+            return;
+        }
+
+        let mut known = BTreeMap::new();
+        for record in records {
+            let value = serde_json::to_vec(&record.fields).unwrap_or_default();
+            for Found { document, .. } in fields::documents_in(&value) {
+                let at = document.at().unwrap_or_default().to_owned();
+                if known.len() < CHECKED_DOCUMENTS_MAX && !known.contains_key(&at) {
+                    known.insert(at.clone(), self.is_erased(&document).await);
+                }
+                if known.get(&at) == Some(&true) {
+                    record.erased_documents.get_or_insert_default().push(at);
+                }
+            }
+        }
+    }
+
+    /// Returns whether the members prove that all pieces of `document` are erased. A partner can
+    /// name any place, so a failed listing must not make its record unreadable.
+    pub(crate) async fn is_erased(&self, document: &Document) -> bool {
+        let Some(at) = document.at() else {
+            return false;
+        };
+        let Ok(mut pieces) = self.entries.withholding().list(at).await else {
+            return false;
+        };
+
+        let mut has_piece = false;
+        loop {
+            match pieces.next().await {
+                Ok(Some(piece)) if piece.content == Content::Forgotten => has_piece = true,
+                Ok(None) => return has_piece,
+                Ok(Some(_)) | Err(_) => return false,
+            }
+        }
+    }
+
     pub(crate) async fn download(&self, document: &Document) -> Result<Vec<u8>, Problem> {
         if document.size() > DOCUMENT_BYTES_MAX as u64 {
             let message = "the document is too large for the desk, so use `consortium file get`";
@@ -150,28 +195,15 @@ impl Desk {
     }
 }
 
-/// Returns the documents in `record`, each with the top-level field that has it.
-pub(crate) fn documents_in(record: &Json) -> Vec<(Option<String>, Document)> {
-    let parse = |value: &Json| {
-        value.get("sha256")?;
-        Document::from_json(value.to_string().as_bytes())
-    };
-
-    let mut found = Vec::from_iter(parse(record).map(|document| (None, document)));
-    for (name, value) in record.fields() {
-        value.walk(&mut |inner| {
-            found.extend(parse(inner).map(|document| (Some(name.to_string()), document)));
-        });
-    }
-    found
-}
-
-fn explain(error: Error) -> Problem {
+pub(crate) fn explain(error: Error) -> Problem {
     if let Error::Entries(error) = error {
         return error.into();
     }
     if let Error::Abandoned { source, .. } = error {
         return explain(*source);
+    }
+    if matches!(&error, Error::NoPiece { content, .. } if *content == Content::Forgotten) {
+        return Code::NotFound.because("the document has been erased");
     }
     Code::Rejected.because(error)
 }

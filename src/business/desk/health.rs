@@ -19,80 +19,24 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 /// A check fails after this time without success, which outlasts a change of the leader.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A failing check's name and explanation.
-pub(crate) type Failure = (&'static str, &'static str);
+pub(crate) struct Check {
+    pub(crate) name: &'static str,
+    /// What has gone wrong, for a person who has signed in. It is `None` if the check passes.
+    pub(crate) failure: Option<String>,
+}
 
-const LEDGER: Failure = (
-    "ledger",
-    "too few members respond, so the desk has no current data",
-);
-const LAG: Failure = (
-    "lag",
-    "the desk is behind the ledger, so it has no current lists",
-);
-const WRITES: Failure = ("writes", "the desk's writes do not reach the ledger");
-const KEY: Failure = ("key", "the desk's key has lost its name, so it cannot sign");
-const BOOKS: Failure = (
-    "books",
-    "no member serves some closed records, so open ones that need them have no values or tasks",
-);
-const MEMORY: Failure = (
-    "memory",
-    "a space is too large for the desk, so it lacks the records of the largest writers",
-);
-const DISK: Failure = (
-    "disk",
-    "the desk cannot write to its disk, so it cannot sign",
-);
-const PROVIDER: Failure = (
-    "provider",
-    "signing in or out through the provider does not work",
-);
-const CERTIFICATE: Failure = ("certificate", "the desk's certificate expires soon");
-const SETTINGS: Failure = (
-    "settings",
-    "the settings name a missing space or field, so some requests are refused",
-);
-const READER: Failure = (
-    "reader",
-    "the desk's key cannot read all that the company may read",
-);
-/// [`Health::explain`] adds the companies.
-const PARTNER: Failure = (
-    "partner",
-    "some private fields cannot be written until the desk's operator accepts the new key of",
-);
-const CLOCK: Failure = ("clock", "the desk's clock differs from the ledger's");
-const MAIL: Failure = (
-    "mail",
-    "the desk cannot send email, so check your inbox here",
-);
-const CHECKS: &[Failure] = &[
-    LEDGER,
-    LAG,
-    WRITES,
-    KEY,
-    MEMORY,
-    DISK,
-    SETTINGS,
-    READER,
-    PARTNER,
-    BOOKS,
-    CLOCK,
-    PROVIDER,
-    CERTIFICATE,
-    MAIL,
-];
-
-pub(crate) struct Health(Mutex<Readings>);
-
-pub(crate) struct Readings {
-    pub(crate) height: u64,
+pub(crate) struct Health {
     started_at: Instant,
     copy: consortium_health::Health,
+    readings: Mutex<Readings>,
+}
+
+#[derive(Default)]
+pub(crate) struct Readings {
+    pub(crate) height: u64,
     lag_transactions: u64,
-    has_name: bool,
-    is_reader: bool,
+    lacks_name: bool,
+    lacks_reader: bool,
     lacks_book: bool,
     /// The companies whose new identity keys have not been accepted.
     unknown_partners: Vec<String>,
@@ -107,29 +51,18 @@ pub(crate) struct Readings {
 
 impl Health {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Readings {
-            height: 0,
+        Self {
             started_at: Instant::now(),
             copy: consortium_health::Health::new(Limits {
                 stall: PATIENCE,
                 lag: PATIENCE,
             }),
-            lag_transactions: 0,
-            has_name: true,
-            is_reader: true,
-            lacks_book: false,
-            unknown_partners: Vec::new(),
-            is_provider_down: false,
-            is_mail_failing: false,
-            mail_sent: 0,
-            mail_refused: 0,
-            certificate_renewal: None,
-            responses: BTreeMap::new(),
-        }))
+            readings: Mutex::default(),
+        }
     }
 
     pub(crate) fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn count(&self, status: u16, elapsed: Duration) {
@@ -154,8 +87,7 @@ impl Health {
             {
                 let mut readings = self.readings();
                 if is_loaded {
-                    readings
-                        .copy
+                    self.copy
                         .record(Task::Copy, Reading::Confirmed(applied.into()));
                 }
                 if let Ok(page) = page {
@@ -168,10 +100,10 @@ impl Health {
                         desk.store.note_new_block(page.time_us, absent_at);
                     }
                     readings.height = page.height.0;
-                    readings.copy.record(Task::Copy, Reading::Source(seen));
+                    self.copy.record(Task::Copy, Reading::Source(seen));
                 }
                 if let Ok(names) = names {
-                    readings.has_name = names.key_of(&desk.signer) == Some(desk.client.public());
+                    readings.lacks_name = names.key_of(&desk.signer) != Some(desk.client.public());
                 }
                 readings.lag_transactions = seen.saturating_sub(applied);
             }
@@ -190,7 +122,7 @@ impl Health {
             }
             let spaces = Vec::from_iter(book.spaces());
             if let Ok(mut unreadable) = Box::pin(unreadable(desk, &spaces)).await {
-                self.readings().is_reader = unreadable.is_empty();
+                self.readings().lacks_reader = !unreadable.is_empty();
                 findings.append(&mut unreadable);
             }
             if let Ok(replaced) = Box::pin(replaced_identities(desk, &book)).await {
@@ -212,7 +144,7 @@ impl Health {
         }
     }
 
-    pub(crate) fn failures(&self, desk: &Desk) -> Vec<Failure> {
+    pub(crate) fn checks(&self, desk: &Desk) -> Vec<Check> {
         let book = desk.mirror.book();
         let is_cut = desk
             .mirror
@@ -223,50 +155,100 @@ impl Health {
         let readings = self.readings();
         let renewal = readings.certificate_renewal;
 
-        let copy = readings.copy.assess();
+        let copy = self.copy.assess();
         let unmeasured_for = copy
             .measured_ago
-            .unwrap_or_else(|| readings.started_at.elapsed());
+            .unwrap_or_else(|| self.started_at.elapsed());
         let is_cut_off = unmeasured_for > PATIENCE;
         // The check of the ledger covers the lists unless they are known to lack something.
         let is_explained = is_cut_off && copy.has_connected && readings.lag_transactions == 0;
 
-        let checks = [
-            (LEDGER, is_cut_off),
-            (LAG, copy.warning.is_some() && !is_explained),
-            (WRITES, desk.unconfirmed.age() > PATIENCE),
-            (KEY, !readings.has_name),
-            (MEMORY, is_cut),
-            (DISK, desk.has_disk_failed()),
-            (SETTINGS, unknown_name(&desk.config, &book).is_some()),
-            (READER, !readings.is_reader),
-            (PARTNER, !readings.unknown_partners.is_empty()),
-            (BOOKS, readings.lacks_book),
-            (CLOCK, desk.store.is_clock_wrong()),
-            (PROVIDER, readings.is_provider_down),
-            (
-                CERTIFICATE,
-                renewal.is_some_and(|due| due < SystemTime::now()),
+        let partners = readings.unknown_partners.join(", ");
+        let check = |name, is_failing: bool, explanation: &str| Check {
+            name,
+            failure: is_failing.then(|| explanation.to_owned()),
+        };
+        vec![
+            check(
+                "ledger",
+                is_cut_off,
+                "too few members respond, so the desk has no current data",
             ),
-            (MAIL, readings.is_mail_failing),
-        ];
-        let failing = checks.into_iter().filter(|(_, is_failing)| *is_failing);
-        failing.map(|(check, _)| check).collect()
-    }
-
-    /// Returns the explanation of `failure` for a person who has signed in.
-    pub(crate) fn explain(&self, failure: Failure) -> String {
-        let (_, explanation) = failure;
-        if failure != PARTNER {
-            return explanation.to_owned();
-        }
-        let companies = self.readings().unknown_partners.join(", ");
-        format!("{explanation} {companies}")
+            check(
+                "lag",
+                copy.warning.is_some() && !is_explained,
+                "the desk is behind the ledger, so it has no current lists",
+            ),
+            check(
+                "writes",
+                desk.unconfirmed.age() > PATIENCE,
+                "the desk's writes do not reach the ledger",
+            ),
+            check(
+                "key",
+                readings.lacks_name,
+                "the desk's key has lost its name, so it cannot sign",
+            ),
+            check(
+                "memory",
+                is_cut,
+                "a space is too large for the desk, so it lacks the records of the largest writers",
+            ),
+            check(
+                "disk",
+                desk.has_disk_failed(),
+                "the desk cannot write to its disk, so it cannot sign",
+            ),
+            check(
+                "settings",
+                unknown_name(&desk.config, &book).is_some(),
+                "the settings name a missing space or field, so some requests are refused",
+            ),
+            check(
+                "reader",
+                readings.lacks_reader,
+                "the desk's key cannot read all that the company may read",
+            ),
+            check(
+                "partner",
+                !partners.is_empty(),
+                &format!(
+                    "some private fields cannot be written until the desk's operator accepts the \
+                     new key of {partners}"
+                ),
+            ),
+            check(
+                "books",
+                readings.lacks_book,
+                "no member serves some closed records, so open ones that need them have no values \
+                 or tasks",
+            ),
+            check(
+                "clock",
+                desk.store.is_clock_wrong(),
+                "the desk's clock differs from the ledger's",
+            ),
+            check(
+                "provider",
+                readings.is_provider_down,
+                "signing in or out through the provider does not work",
+            ),
+            check(
+                "certificate",
+                renewal.is_some_and(|due| due < SystemTime::now()),
+                "the desk's certificate expires soon",
+            ),
+            check(
+                "mail",
+                readings.is_mail_failing,
+                "the desk cannot send email, so check your inbox here",
+            ),
+        ]
     }
 
     /// Returns the metrics in the text format of Prometheus.
     pub(crate) fn metrics(&self, desk: &Desk) -> String {
-        let failures = self.failures(desk);
+        let checks = self.checks(desk);
         let rows: usize = desk
             .mirror
             .last_known()
@@ -277,63 +259,55 @@ impl Health {
         let readings = self.readings();
 
         let mut text = String::new();
-        let mut add = |name: &str, help: &str, samples: Vec<(String, f64)>| {
-            let kind = if name.ends_with("_total") {
-                "counter"
-            } else {
-                "gauge"
-            };
-            let name = format!("consortium_desk_{name}");
-            writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}").ok();
-            for (labels, value) in samples {
-                writeln!(text, "{name}{labels} {value}").ok();
-            }
-        };
-        let single = |value: u64| vec![(String::new(), value as f64)];
-        let by_status = |value: fn(&(u64, Duration)) -> f64| {
-            let all = readings.responses.iter();
-            Vec::from_iter(all.map(|(code, sums)| (format!("{{status=\"{code}\"}}"), value(sums))))
-        };
+        for (name, value, help) in [
+            ("height", readings.height, "The latest verified height."),
+            (
+                "lag_transactions",
+                readings.lag_transactions,
+                "The transactions that the lists lack.",
+            ),
+            ("rows", rows as u64, "The records in memory."),
+            ("mail_sent_total", readings.mail_sent, "The emails sent."),
+            (
+                "mail_refused_addresses",
+                readings.mail_refused,
+                "The people whose last email was refused.",
+            ),
+        ] {
+            let name = begin_metric(&mut text, name, help);
+            writeln!(text, "{name} {value}").ok();
+        }
 
-        let problems = CHECKS.iter().map(|check| {
-            let labels = format!("{{check=\"{}\"}}", check.0);
-            (labels, f64::from(failures.contains(check)))
-        });
-        add(
-            "problem",
-            "Whether a health check fails.",
-            problems.collect(),
-        );
-        add(
-            "height",
-            "The latest verified height.",
-            single(readings.height),
-        );
-        let lag = single(readings.lag_transactions);
-        add(
-            "lag_transactions",
-            "The transactions that the lists lack.",
-            lag,
-        );
-        add("rows", "The records in memory.", single(rows as u64));
-        add(
-            "mail_sent_total",
-            "The emails sent.",
-            single(readings.mail_sent),
-        );
-        add(
-            "mail_refused_addresses",
-            "The people whose last email was refused.",
-            single(readings.mail_refused),
-        );
-        let counts = by_status(|(count, _)| *count as f64);
-        add("responses_total", "The responses to requests.", counts);
-        let seconds = by_status(|(_, total)| total.as_secs_f64());
-        add(
+        let name = begin_metric(&mut text, "problem", "Whether a health check fails.");
+        for check in checks {
+            let value = u8::from(check.failure.is_some());
+            writeln!(text, "{name}{{check=\"{}\"}} {value}", check.name).ok();
+        }
+
+        let name = begin_metric(&mut text, "responses_total", "The responses to requests.");
+        for (status, (count, _)) in &readings.responses {
+            writeln!(text, "{name}{{status=\"{status}\"}} {count}").ok();
+        }
+        let name = begin_metric(
+            &mut text,
             "response_seconds_total",
             "The time that they took.",
-            seconds,
         );
+        for (status, (_, time)) in &readings.responses {
+            writeln!(text, "{name}{{status=\"{status}\"}} {}", time.as_secs_f64()).ok();
+        }
         text
     }
+}
+
+/// Describes a metric in `text`, and returns its full name.
+fn begin_metric(text: &mut String, name: &str, help: &str) -> String {
+    let kind = if name.ends_with("_total") {
+        "counter"
+    } else {
+        "gauge"
+    };
+    let name = format!("consortium_desk_{name}");
+    writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}").ok();
+    name
 }

@@ -98,26 +98,6 @@ impl Json {
         }
     }
 
-    /// Compares two values without regard to the order of fields.
-    pub(crate) fn has_same_values(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Array(items), Self::Array(others)) => {
-                let mut pairs = items.iter().zip(others);
-                items.len() == others.len() && pairs.all(|(one, other)| one.has_same_values(other))
-            }
-            (Self::Object(fields), Self::Object(others)) => {
-                let others = BTreeMap::from_iter(others.iter().map(|(name, value)| (name, value)));
-                let is_same = |(name, value): &(Box<str>, Self)| {
-                    others
-                        .get(name)
-                        .is_some_and(|other| value.has_same_values(other))
-                };
-                fields.len() == others.len() && fields.iter().all(is_same)
-            }
-            _ => self == other,
-        }
-    }
-
     /// Orders the fields of every object by their names.
     pub(crate) fn into_sorted(self) -> Self {
         match self {

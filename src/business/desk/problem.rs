@@ -1,5 +1,6 @@
 //! The error of every request, in the form in which the API reports it.
 
+use std::fmt::Display;
 use std::io;
 
 use consortium_api::ProblemCode;
@@ -124,6 +125,10 @@ impl Problem {
         problem
     }
 
+    pub(crate) fn unavailable(error: impl Display) -> Self {
+        Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
+    }
+
     /// Logs a fault of the desk's own machine, whose details are not for callers.
     pub(crate) fn internal(error: impl ToString) -> Self {
         tracing::error!(error = error.to_string(), "a request has failed");
@@ -156,7 +161,7 @@ impl From<ClientError> for Problem {
         } else if matches!(error, ClientError::Home { .. }) {
             Self::internal(error)
         } else {
-            Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
+            Self::unavailable(error)
         }
     }
 }
@@ -179,9 +184,7 @@ impl From<Error> for Problem {
             Error::Client(error) | Error::Confidential(ConfidentialError::Client(error)) => {
                 error.into()
             }
-            Error::Read(error) => {
-                Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
-            }
+            Error::Read(error) => Self::unavailable(error),
             Error::Invalid { reason, .. }
             | Error::Confidential(ConfidentialError::Invalid { reason }) => {
                 Code::Invalid.because(reason)
@@ -197,6 +200,6 @@ impl From<Error> for Problem {
 
 impl From<RequestError> for Problem {
     fn from(error: RequestError) -> Self {
-        Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
+        Self::unavailable(error)
     }
 }

@@ -1,6 +1,7 @@
 //! Reads and proves single records, and shows them in the form of the API.
 
 use std::collections::BTreeMap;
+use std::slice::from_mut;
 
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
@@ -58,6 +59,7 @@ impl Desk {
         }
         record.version = version;
         record.erasures = erasures;
+        Box::pin(self.mark_erased_documents(from_mut(&mut record), space)).await;
         if record.state == api::RecordState::Present && !space.totals.is_empty() {
             record.totals = Some(Box::pin(self.totals_of(&key, space, caller, &book)).await?);
         }
@@ -107,9 +109,11 @@ impl Desk {
             None => false,
         };
 
-        let versions = all.into_iter().map(|entry| self.show_entry(entry, &view));
+        let mut versions =
+            Vec::from_iter(all.into_iter().map(|entry| self.show_entry(entry, &view)));
+        Box::pin(self.mark_erased_documents(&mut versions, view.space())).await;
         Ok(api::History {
-            versions: versions.collect(),
+            versions,
             next: more.first().and_then(|entry| entry.version),
             is_closed: is_closed.then_some(true),
         })
@@ -218,6 +222,7 @@ impl Desk {
             breach: row.breach().map(str::to_owned),
             dispute: None,
             erasures: None,
+            erased_documents: None,
             totals: None,
             actions: None,
         }

@@ -165,8 +165,8 @@ fn broken_rule(operation: &[u8]) -> NextStep {
         Ok(kv::Operation::Delete { .. })
     ) {
         return next![
-            "that rule does not let this key delete the record, for which `new` is null. Only a \
-             reader of a record's private fields can delete it. See the rules with ",
+            "that rule does not let this key delete the record, for which `new` is null. See \
+             the rules with ",
             rules
         ];
     }

@@ -9,11 +9,13 @@ use consortium_crypto::Digest;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::case::{RETENTION, awaits_approval_of, may};
+use super::case::{RETENTION, awaits_approval_of, may, may_approve};
+use super::people_of;
+use super::two_people::require_known;
 use crate::access::caller::{Caller, Identity};
 use crate::access::rights::Right;
 use crate::desk::Desk;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 use crate::store::Shelf;
 
@@ -87,6 +89,33 @@ impl Desk {
             by,
             lapsed: saved.lapsed_people,
         })
+    }
+
+    /// Adds the caller's approval of a closing or an erasure in `space`, whose case must be locked.
+    /// Returns the people who have approved it, and how many more must.
+    pub(crate) async fn approve_step(
+        &self,
+        caller: &Caller,
+        id: Digest,
+        space: &str,
+        book: &Book,
+    ) -> Result<(String, usize), Problem> {
+        let spaces = BTreeSet::from([space.to_owned()]);
+        let needed = self.approvers_max(space, book);
+        require_known(self.config.two_people_names(), book)?;
+        if !may_approve(caller, book, &spaces, needed) {
+            return Err(Code::Forbidden.because("two people must approve this"));
+        }
+
+        self.confirm(caller)?;
+        let mut approvals = self.approvals(&id, book, &spaces)?;
+        approvals.add(caller, needed);
+        let people = people_of(&approvals.by);
+        let missing = needed.saturating_sub(approvals.by.len());
+        if missing > 0 {
+            self.save_approvals(&id, approvals).await?;
+        }
+        Ok((people, missing))
     }
 
     /// Deletes the approvals of erased people, because a subject can be a real name.

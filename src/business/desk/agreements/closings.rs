@@ -15,8 +15,6 @@ use consortium_records::{Operation, Stamp};
 use tokio::sync::Mutex;
 
 use super::case::{awaits_approval_of, may_approve};
-use super::people_of;
-use super::two_people::require_known;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{self, ClosingDecided, ClosingEffect, Inbox, InboxItem, ItemKind};
@@ -183,30 +181,18 @@ impl Desk {
         let _turn = self.lock_case(&id).await;
         let book = self.mirror.book();
         let closing = self.find_closing(caller, &book, id).await?;
-        let space = book.name_for(&closing.prefix);
-        let spaces = BTreeSet::from([space.to_owned()]);
-        let needed = self.approvers_max(space, &book);
-
-        require_known(self.config.two_people_names(), &book)?;
-        if !may_approve(caller, &book, &spaces, needed) {
-            return Err(Code::Forbidden.because("two people must approve this closing"));
-        }
         if let Some(reason) = self.why_unfinished(&closing, &book).await? {
             return Err(Code::Rule.because(reason));
         }
 
-        self.confirm(caller)?;
-        let mut approvals = self.approvals(&id, &book, &spaces)?;
-        approvals.add(caller, needed);
-        let approvals_missing = needed.saturating_sub(approvals.by.len());
-        if approvals_missing > 0 {
-            self.save_approvals(&id, approvals).await?;
-        } else {
+        let space = book.name_for(&closing.prefix);
+        let (people, approvals_missing) = self.approve_step(caller, id, space, &book).await?;
+        if approvals_missing == 0 {
             let consent = Operation::AdvanceClosing {
                 prefix: closing.prefix,
                 consent: Some(closing.contents),
             };
-            self.answer_closing(&consent, &approvals.by, &book).await?;
+            self.answer_closing(&consent, &people, &book).await?;
         }
         Ok(ClosingDecided { approvals_missing })
     }
@@ -224,7 +210,7 @@ impl Desk {
 
         self.confirm(caller)?;
         let refusal = Operation::CancelClosing(closing.prefix);
-        self.answer_closing(&refusal, std::slice::from_ref(caller), &book)
+        self.answer_closing(&refusal, &caller.identity.person, &book)
             .await?;
         Ok(ClosingDecided {
             approvals_missing: 0,
@@ -234,13 +220,13 @@ impl Desk {
     async fn answer_closing(
         &self,
         answer: &Operation,
-        people: &[Caller],
+        people: &str,
         book: &Book,
     ) -> Result<(), Problem> {
         self.sign_answer(answer, book).await?;
 
         // These operations have no room for a person on the ledger.
-        tracing::info!(?answer, people = people_of(people), "answered a closing");
+        tracing::info!(?answer, people, "answered a closing");
         Ok(())
     }
 

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_business_procedures::documents::fields::{Found, documents_in};
 use consortium_business_procedures::terms::{Group, groups_with};
 use consortium_client::entries::HiddenField;
 use consortium_crypto::{Digest, sha256};
@@ -21,7 +22,6 @@ use consortium_rulebook::Space;
 use super::case::Case;
 use crate::api::{self, Action, AgreementDocument, Fields, Summary, Term};
 use crate::desk::Desk;
-use crate::documents::documents_in;
 use crate::json::Json;
 use crate::problem::Problem;
 use crate::records::show_hidden;
@@ -305,9 +305,9 @@ fn proposed_documents(agreement: &Agreement) -> Vec<(Bytes, Option<String>, Docu
 
     let mut found = Vec::new();
     for (key, value) in puts.chain(sets) {
-        let documents = Json::parse(value).map(|value| documents_in(&value));
-        for (field, document) in documents.unwrap_or_default() {
-            found.push((key.clone(), field, document));
+        for Found { path, document } in documents_in(value) {
+            let field = path.split('.').find(|name| !name.is_empty());
+            found.push((key.clone(), field.map(str::to_owned), document));
         }
     }
     found
@@ -324,7 +324,7 @@ fn typed(value: &[u8], space: Option<&Space>, may_remove: bool) -> Option<Fields
     let shown = object.to_fields()?;
     let mut restored = Json::parse(&serde_json::to_vec(&shown).ok()?)?;
     restored.restore_numbers(&space.fields);
-    restored.has_same_values(&object).then_some(shown)
+    (restored.into_sorted() == object.into_sorted()).then_some(shown)
 }
 
 fn by_space<'a>(set: &'a FieldSet, book: &Book) -> impl Iterator<Item = Vec<&'a Bytes>> + use<'a> {

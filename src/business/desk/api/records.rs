@@ -23,6 +23,8 @@ pub(crate) struct Record {
     pub(crate) version: Option<u64>,
     /// How often it has been erased, if ever. Only a read of one record has it.
     pub(crate) erasures: Option<u64>,
+    /// The `at` of each of its documents that has been erased. Rows of a list lack it.
+    pub(crate) erased_documents: Option<Vec<String>>,
     pub(crate) height: Option<u64>,
     /// When it was written. It is written as in RFC 3339.
     pub(crate) time: Option<String>,

@@ -20,6 +20,8 @@ pub(crate) struct Rulebook {
     /// The names by which people know those companies, as far as the rulebook states them.
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) time_zone: Option<String>,
+    /// Whether the caller's proofs have the private fields and the signers.
+    pub(crate) has_full_proofs: bool,
     pub(crate) spaces: Vec<Space>,
 }
 
@@ -55,6 +57,12 @@ pub(crate) struct Space {
     /// The right that the caller or the company lacks in order to write.
     pub(crate) write_obstacle: Option<String>,
     pub(crate) may_approve: bool,
+    /// Whether an erasure removes the whole record.
+    pub(crate) is_forgettable: bool,
+    /// Otherwise, the fields whose values or documents it removes.
+    pub(crate) erasable_fields: Vec<String>,
+    /// The right that the caller or the company lacks in order to erase.
+    pub(crate) erase_obstacle: Option<String>,
     /// How many different people may have to approve a change, which is 1 or 2.
     pub(crate) approvers: usize,
     /// Whether the space has further fields, which the caller may not see.

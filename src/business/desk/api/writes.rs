@@ -77,6 +77,28 @@ pub(crate) struct Trial {
     pub(crate) filled: Option<Vec<Fields>>,
 }
 
+/// The record whose personal data is to be erased.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Erasure {
+    /// The key without the space's prefix.
+    pub(crate) key: String,
+    /// The version that a read of the record gives, even after its deletion. Only a closed record
+    /// may lack one.
+    pub(crate) version: Option<u64>,
+}
+
+/// The result of an erasure. It is complete if all properties are 0 or empty.
+#[derive(Default, Serialize, JsonSchema)]
+pub(crate) struct Erased {
+    /// If it is 1, nothing is erased until a second person sends the same request.
+    pub(crate) approvals_missing: usize,
+    /// The companies that must erase the record too, because only they can erase some of its data.
+    pub(crate) other_companies: BTreeSet<String>,
+    /// Sentences about anything else that stays.
+    pub(crate) notes: BTreeSet<&'static str>,
+}
+
 /// How a spreadsheet would be read.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ImportLayout {

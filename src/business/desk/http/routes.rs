@@ -120,12 +120,13 @@ async fn page_file(Path(name): Path<String>) -> Result<Response, Problem> {
 }
 
 async fn health(State(app): State<Arc<App>>) -> api::Status {
-    let failures = app.health.failures(&app.desk);
+    let mut failures = app.health.checks(&app.desk);
+    failures.retain(|check| check.failure.is_some());
     api::Status {
         company: app.desk.company.clone(),
         has_provider: app.provider.is_some(),
         is_healthy: failures.is_empty(),
-        problems: failures.iter().map(|(name, _)| name.to_string()).collect(),
+        problems: failures.iter().map(|check| check.name.into()).collect(),
     }
 }
 

@@ -189,15 +189,13 @@ pub(super) async fn use_link(
 
 pub(super) async fn me(State(app): State<Arc<App>>, Known(caller): Known) -> Answer<Me> {
     let desk = &app.desk;
-    let failures = app.health.failures(desk);
-    let mut failures = failures
-        .iter()
-        .filter(|(name, _)| !matches!(*name, "provider" | "certificate"));
+    let mut checks = app.health.checks(desk);
+    checks.retain(|check| !matches!(check.name, "provider" | "certificate"));
     let height = app.health.readings().height;
     let ledger = Ledger {
         chain: desk.chain,
         height: height.max(*desk.mirror.subscribe().borrow()),
-        problem: failures.next().map(|failure| app.health.explain(*failure)),
+        problem: checks.into_iter().find_map(|check| check.failure),
     };
 
     let sign_out_url = match caller.session() {

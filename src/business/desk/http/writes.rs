@@ -59,6 +59,15 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .parameters(&[IDEMPOTENCY_KEY])
             .body::<Json<api::Write>>(),
+        Route::new(Method::POST, "/v1/spaces/{space}/erasures", erase)
+            .named("erase", "Erase the personal data in all versions of a record")
+            .explained(
+                "This needs the rights to write and to approve, and cannot be undone. If the record \
+                 has another version, the response is 409 `changed`, so repeating the request is \
+                 harmless.",
+            )
+            .parameters(&[SPACE])
+            .body::<Json<api::Erasure>>(),
         Route::new(Method::POST, "/v1/proposals", propose)
             .named("propose", "Propose changes to partners")
             .explained(
@@ -98,6 +107,12 @@ async fn write(call: Call, body: Body) -> Answer<api::Written> {
             .await
     });
     call.desk.spawn_write(write).await.map(Json)
+}
+
+async fn erase(call: Call, body: Body) -> Answer<api::Erased> {
+    let request = read_json(body).await?;
+    call.on_thread(async move |call| call.desk.erase(&call.caller, &call.space, request).await)
+        .await
 }
 
 async fn propose(call: Call, body: Body) -> Answer<api::Decided> {

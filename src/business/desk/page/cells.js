@@ -25,6 +25,7 @@ import { localFiles } from "./uploads.js";
  * @typedef {object} Showing
  * @property {boolean} [isBrief] Whether long values are shortened, as in a row of a table.
  * @property {(document: Attachment) => Promise<Blob>} [read] Fetches a document.
+ * @property {string[]} [erased] The places of the documents that have been erased.
  */
 
 const CELL_CHARACTERS = 48;
@@ -207,8 +208,12 @@ export function fieldLabel(field) {
 }
 
 /** @param {Attachment} document @param {Showing} showing */
-function attachment(document, { isBrief, read }) {
+function attachment(document, { isBrief, read, erased }) {
   const name = isBrief ? clipped(document.name, CELL_CHARACTERS / 2) : words(document.name);
+  if (erased?.includes(document.at ?? "")) {
+    return el("span", {}, name, " ", hiddenMark({ name: "", reason: "forgotten" }));
+  }
+
   const label = [name, !isBrief && soft(` ${size(Number(document.size))}`)];
   const local = localFiles.get(document);
   const content = local ? async () => local : read && (() => read(document));

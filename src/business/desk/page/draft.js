@@ -280,6 +280,16 @@ export class Draft {
     return this.missing.length === 0;
   }
 
+  get isNew() {
+    return this.rows.length === 0 && !this.disputed && !this.step;
+  }
+
+  /** The last of the controls that choose the key. */
+  get keyField() {
+    const names = [KEY, ...this.space.key_fields];
+    return this.fields.findLast(({ field }) => names.includes(field.name));
+  }
+
   /** The fields that need a value and have none. */
   get missing() {
     if (this.rows.length > 0) return this.handovers.flatMap((it) => it.missing);
@@ -496,13 +506,7 @@ export class Draft {
     const readersOf = (/** @type {Row} */ row) =>
       Object.fromEntries(names.map((name) => [name, valueIn(row.fields, name) ?? null]));
 
-    /** @type {Map<string, Row[]>} */
-    const groups = new Map();
-    for (const row of all) {
-      const name = JSON.stringify(readersOf(row));
-      if (!groups.has(name)) groups.set(name, []);
-      groups.get(name)?.push(row);
-    }
+    const groups = Map.groupBy(all, (row) => JSON.stringify(readersOf(row)));
     return [...groups.values()].map((rows) => {
       const keys = rows.map((row) => row.key);
       const expected = { ...this.#commonValues(fields, rows), ...readersOf(rows[0]) };

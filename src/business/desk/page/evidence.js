@@ -15,6 +15,9 @@ import { session } from "./session.js";
 /** @import { Row, Space } from "./types.js" */
 
 const PROOF_WARNING = "The proof can include the private values that you see. Share it with care.";
+const PARTIAL_PROOF =
+  "Your proof shows only the public fields, and not who has signed. For the whole proof, ask a " +
+  "colleague who may read all spaces.";
 
 /** @param {Space} space @param {Row} row */
 export function evidenceOf(space, row) {
@@ -26,10 +29,13 @@ export function evidenceOf(space, row) {
     ({ name, readers }) => readers.length > 0 && valueIn(values, name) !== undefined,
   );
 
+  let caution = hasPrivateValues && PROOF_WARNING;
+  if (!session.rulebook.has_full_proofs && !space.has_hidden_fields) caution = PARTIAL_PROOF;
+
   const saveProof = async () => {
     const saved = await download(inSpace(space, "proof"), file, { key });
     proof.replaceChildren("SHA-256 ", digest(await sha256Of(saved, () => {})));
-    toast(["The proof is saved. ", hasPrivateValues && PROOF_WARNING], "shield");
+    toast(["The proof is saved. ", caution], "shield");
   };
   const printWithProof = async () => {
     // A person who may not have the proof can still print.
@@ -59,11 +65,12 @@ export function evidenceOf(space, row) {
       "consortium-verifier.html, or run this command, and compare the chain id and the fields. ",
       "The proof does not cover totals or other records.",
     ),
+    caution === PARTIAL_PROOF && remark("This proof covers no private field and no signer."),
     el("code", {}, `consortium verify --genesis genesis.json --proof ${file}`),
   );
   const buttons = [
     !space.has_hidden_fields && action("Download proof", saveProof, { picture: "download" }),
     action("Print", printWithProof, { picture: "print" }),
   ];
-  return { printed, buttons, caution: hasPrivateValues && remark(PROOF_WARNING) };
+  return { printed, buttons, caution: caution && remark(caution) };
 }

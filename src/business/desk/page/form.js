@@ -8,16 +8,17 @@ import { el, link, note } from "../dom.js";
 import { listed, words } from "../shown.js";
 import { folded } from "../values.js";
 import { ApiError, request } from "./api.js";
-import { companyName, isSame, labelOf, recordAddress, shownValue } from "./cells.js";
-import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
+import { companyName, isSame, labelOf, recordAddress, valueIn } from "./cells.js";
+import { action, choice, Dialog, toast, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
+import { explanationOf } from "./problems.js";
 import { approvalNote, showReview } from "./review.js";
 import { onChange, readSession, session, spaceNamed } from "./session.js";
 import { withStoredFiles } from "./uploads.js";
 import { inTurns, Latest, TYPING_MS } from "./waiting.js";
 
 /** @import { Planned, Step } from "./draft.js" */
-/** @import { Problem, Row, Space, Trial, Values } from "./types.js" */
+/** @import { Change, Problem, Row, Space, Trial, Values } from "./types.js" */
 /**
  * @typedef {object} Tried
  * @property {(Planned & {draft: Draft, key: string, filled: Values})[]} planned `key` is the
@@ -50,17 +51,37 @@ function rulesOf(space) {
   );
 }
 
-/** A written rule says what must be true, so it is quoted. @param {Problem} problem */
-function explanationOf(problem) {
-  if (problem.field && problem.computed_value !== undefined) {
-    const field = spaceNamed(problem.space)?.fields.find(({ name }) => name === problem.field);
-    const value = shownValue(field, problem.computed_value);
-    return [labelOf(field ?? problem.field), " is now ", value, ", so review it again."];
-  }
+/**
+ * @param {Draft} draft The first one, which may be an action's.
+ * @param {Change[]} changes @param {AbortSignal} [signal] @returns {Promise<Trial>}
+ */
+function tryChanges(draft, changes, signal) {
+  const call = draft.callFor(changes[0]);
+  const body = call?.body ?? { changes };
+  return request("POST", `${call?.path ?? "v1"}/dry-runs`, { body, signal });
+}
 
-  const rules = session.rulebook.spaces.flatMap((space) => space.rules);
-  if (!rules.some((rule) => rule.message === problem.message)) return messageOf(problem);
-  return ["It breaks the rule ", el("q", {}, messageOf(problem)), "."];
+/**
+ * A rule judges all lines at once, so this searches for the fewest that break it, and returns the
+ * number of the last one in the form. A rule that even an empty list breaks concerns no line.
+ * @param {Planned & {draft: Draft}} planned @param {Problem} problem
+ * @param {(change: Change) => Promise<Trial>} tryInstead
+ */
+async function faultyLine({ change, draft }, { field = "", message }, tryInstead) {
+  const lines = valueIn(change.fields, field);
+  const grid = draft.fields.find((entry) => entry.field.name === field)?.input;
+  if (!Array.isArray(lines) || !grid?.numberOf) return undefined;
+
+  let passing = -1;
+  let failing = lines.length;
+  while (failing - passing > 1) {
+    const length = Math.floor((passing + failing) / 2);
+    const fields = { ...change.fields, [field]: lines.slice(0, length) };
+    const { problem } = await tryInstead({ ...change, fields });
+    if (problem?.message === message) failing = length;
+    else passing = length;
+  }
+  return failing > 0 ? grid.numberOf(failing - 1) : undefined;
 }
 
 /**
@@ -72,11 +93,15 @@ async function dryRun(drafts, signal, rows) {
   try {
     const all = await Promise.all(drafts.map((it, i) => it.changes(i === 0 ? rows : undefined)));
     const planned = all.flatMap((changes, i) => changes.map((it) => ({ ...it, draft: drafts[i] })));
-    const call = drafts[0].callFor(planned[0].change);
-    const path = `${call?.path ?? "v1"}/dry-runs`;
-    const body = call?.body ?? { changes: planned.map((it) => it.change) };
-    /** @type {Trial} */
-    const { problem, keys, filled } = await request("POST", path, { body, signal });
+    const changes = planned.map(({ change }) => change);
+    const { problem, keys, filled } = await tryChanges(drafts[0], changes, signal);
+
+    const index = changes.findLastIndex(({ space }) => space === problem?.space);
+    if (problem?.code === "rule" && !problem.partners?.length && index >= 0) {
+      problem.line = await faultyLine(planned[index], problem, (change) =>
+        tryChanges(drafts[0], changes.with(index, change), signal),
+      );
+    }
     const tried = planned.map((it, i) => ({ ...it, key: keys[i], filled: filled?.[i] ?? {} }));
     return { planned: tried, problem };
   } catch (error) {
@@ -300,10 +325,7 @@ class Form {
       this.#dialog.alert(warning("The selection is too large.", TOO_LARGE));
       return undefined;
     }
-    if (problem.code === "changed") {
-      this.#dialog.alert(this.#conflict(problem));
-      return undefined;
-    }
+    if (problem.code === "changed") return this.#showConflict(problem);
 
     const field = this.#fieldOf(problem, planned);
     if (field) field.showProblem(explanationOf(problem));
@@ -311,18 +333,23 @@ class Form {
     return field;
   }
 
-  /** @param {Problem} problem */
-  #conflict({ space, key, message }) {
-    const isNew = this.#drafts.every(
-      ({ step, disputed, rows, space: { name } }) =>
-        !step && !disputed && (name !== space || rows.length === 0),
-    );
-    const lead =
-      isNew && space ? "This record exists already." : "Somebody else has changed this meanwhile.";
-    if (space === undefined || key === undefined) return warning(lead, words(message));
+  /** Returns the field of a new record's key, if that is taken. @param {Problem} problem */
+  #showConflict({ space, key, message }) {
+    const drafts = this.#drafts.filter((draft) => draft.space.name === space);
+    const isNew = drafts.length > 0 && drafts.every((draft) => draft.isNew);
+    const lead = isNew
+      ? "This record exists already."
+      : "Somebody else has changed this meanwhile.";
+    if (space === undefined || key === undefined) {
+      this.#dialog.alert(warning(lead, words(message)));
+      return undefined;
+    }
 
     const current = link(recordAddress(space, key), "See ", words(key), " as it is now");
-    return warning(lead, "Nothing was signed. ", current);
+    const field = isNew && drafts.length === 1 ? drafts[0].keyField : undefined;
+    if (field) field.showProblem([lead, " ", current]);
+    else this.#dialog.alert(warning(lead, "Nothing was signed. ", current));
+    return field;
   }
 
   /** Returns whether the person has entered enough, and otherwise says what is missing. */

@@ -22,6 +22,7 @@ import { Latest, TYPING_MS } from "./waiting.js";
  * @property {() => unknown} read Returns the value, or undefined if the control is blank.
  * @property {() => string | undefined} [doubt] Says why `read` may not return what was meant.
  * @property {(cell: string) => boolean} [paste] Takes a spreadsheet's cell, if it can.
+ * @property {(index: number) => number} [numberOf] Finds a line that `read` returns in the grid.
  */
 
 const SUGGESTIONS_MAX = 20;

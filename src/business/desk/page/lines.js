@@ -160,10 +160,10 @@ export class LinesInput {
     if (rows.length > PASTED_LINES_MAX) {
       throw new RangeError(`You can paste at most ${count(PASTED_LINES_MAX, "line")} at once.`);
     }
-    if (rows.some((cells) => cells.length !== rows[0].length)) {
-      throw new RangeError(
-        "The rows differ in length. Check for a tab or a stray quote in a cell.",
-      );
+    const odd = rows.findIndex((cells) => cells.length !== rows[0].length);
+    if (odd >= 0) {
+      const advice = "Check for a tab or a stray quote in a cell.";
+      throw new RangeError(`Lines 1 and ${odd + 1} differ in length. ${advice}`);
     }
     if (rows.some((cells) => cells.slice(labels.length).some(Boolean))) {
       throw new RangeError(`There are too many columns. Copy only these: ${labels.join(", ")}.`);
@@ -195,6 +195,12 @@ export class LinesInput {
   read = () => {
     const lines = this.#lines.flatMap((line) => this.#valuesOf(line));
     return lines.length > 0 ? lines : undefined;
+  };
+
+  /** Counts the blank lines too, which `read` leaves out. @param {number} index */
+  numberOf = (index) => {
+    const filled = this.#lines.filter((line) => this.#valuesOf(line).length > 0);
+    return this.#lines.indexOf(filled[index]) + 1;
   };
 
   /** Marks all cells that are in doubt, and explains the first. */

@@ -22,11 +22,11 @@ pub(crate) const POLICY: &str = "default-src 'none'; script-src 'self'; style-sr
 
 const FILES: &[(&str, &str)] = files! {
     "about.js" "account.js" "actions.js" "agreement.js" "api.js" "cells.js" "closing.js"
-    "columns.js" "controls.js" "desk.css" "draft.js" "email.js" "evidence.js" "file-inputs.js"
-    "filters.js" "fitted.js" "form.js" "frame.js" "import-layout.js" "import.css" "import.js"
-    "inbox.js" "inputs.js" "layout.js" "lines.js" "locale.js" "main.js" "query.js" "record.js"
-    "review.js" "saved-views.js" "session.js" "sign-in.js" "signing.js" "space.js" "table.js"
-    "terms.js" "thumbnails.js" "types.js" "uploads.js" "waiting.js"
+    "columns.js" "controls.js" "desk.css" "draft.js" "email.js" "erasure.js" "evidence.js"
+    "file-inputs.js" "filters.js" "fitted.js" "form.js" "frame.js" "import-layout.js" "import.css"
+    "import.js" "inbox.js" "inputs.js" "layout.js" "lines.js" "locale.js" "main.js" "problems.js"
+    "query.js" "record.js" "review.js" "saved-views.js" "session.js" "sign-in.js" "signing.js"
+    "space.js" "table.js" "terms.js" "thumbnails.js" "types.js" "uploads.js" "waiting.js"
 };
 
 /// Returns the file that the desk serves at `page/NAME`, for example `desk/main.js`.

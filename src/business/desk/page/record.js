@@ -3,7 +3,6 @@
 
 import { el, note, soft, tag } from "../dom.js";
 import { to } from "../places.js";
-import { words } from "../shown.js";
 import { folded } from "../values.js";
 import { readRelated, relatedSection, totalsOf } from "./account.js";
 import { actionsOf } from "./actions.js";
@@ -12,15 +11,17 @@ import { columnsFor, exact, isSame, labelOf, moment, replacement } from "./cells
 import { isUnchecked, shownField, shownValue, signer, valueIn } from "./cells.js";
 import { action, Dialog, warning } from "./controls.js";
 import { termOf } from "./draft.js";
+import { erasureOf } from "./erasure.js";
 import { evidenceOf } from "./evidence.js";
 import { mayChange, openCorrection, openForm } from "./form.js";
 import { redraw, topBar, whyReadOnly } from "./layout.js";
+import { inLabels } from "./problems.js";
 import { isOutOfDate } from "./query.js";
 import { showReview } from "./review.js";
 import { onChange, spaceNamed } from "./session.js";
 
 /** @import { Related } from "./account.js" */
-/** @import { Change, History, Row, Space, Trial } from "./types.js" */
+/** @import { Change, Field, History, Row, Space, Trial } from "./types.js" */
 
 /** @type {Record<Exclude<Row["state"], "present">, string>} */
 const MISSING = {
@@ -42,6 +43,20 @@ const namesIn = (row) => [
   ...(row?.hidden_fields ?? []).map((hidden) => hidden.name),
 ];
 
+/** @param {Space} space @param {Row} row @param {string} name @param {Field} [field] */
+const shownIn = (space, row, name, field) =>
+  shownField(row, name, field, { read: documentsOf(space, row), erased: row.erased_documents });
+
+/** Says who has signed, and when. @param {Pick<Row, "version" | "signers" | "time">} row */
+const originOf = ({ version, signers, time }) =>
+  el(
+    "div",
+    { class: "version" },
+    el("strong", {}, `Version ${version ?? 0}`),
+    signers.map(signer),
+    time && soft(moment(time)),
+  );
+
 /** @param {Space} space @param {Row} row */
 function fieldsOf(space, row) {
   if (row.breach) return disputedFields(space, row);
@@ -52,11 +67,7 @@ function fieldsOf(space, row) {
   const names = [...space.fields.map((field) => field.name), ...namesIn(row)];
   const pairs = columnsFor(space.fields, names).map(({ name, field, label }) => [
     el("dt", {}, label),
-    el(
-      "dd",
-      { class: name === space.amount ? "amount" : "" },
-      shownField(row, name, field, { read: documentsOf(space, row) }),
-    ),
+    el("dd", { class: name === space.amount ? "amount" : "" }, shownIn(space, row, name, field)),
   ]);
   return el("dl", { class: "facts card" }, pairs);
 }
@@ -77,16 +88,6 @@ function breachOf(space, row, history, reload) {
   const { breach, dispute } = row;
   if (!breach) return null;
 
-  const origin =
-    dispute &&
-    el(
-      "div",
-      { class: "version" },
-      el("strong", {}, `Version ${dispute.version ?? row.version}`),
-      dispute.signers.map(signer),
-      dispute.time && soft(moment(dispute.time)),
-    );
-
   let remedy = "Until it is corrected, it counts in no task, sum or export.";
   if (space.mode === "once" || history.is_closed) {
     remedy = "It counts in no task, sum or export, and it cannot be changed.";
@@ -95,8 +96,8 @@ function breachOf(space, row, history, reload) {
   const correct = () => openCorrection(space, row, reload);
   return warning(
     isUnchecked(breach) ? "This record may break a rule." : "This record breaks a rule.",
-    el("p", {}, words(breach)),
-    origin,
+    el("p", {}, inLabels(breach, space)),
+    dispute && originOf({ version: row.version, ...dispute }),
     el("p", {}, remedy),
     mayCorrect && action("Correct", correct, { look: "primary", picture: "edit" }),
   );
@@ -113,8 +114,7 @@ function difference(space, row, before) {
     !hasBefore || !isSame(valueIn(row.fields, name), valueIn(before.fields, name));
   const names = [...namesIn(row), ...namesIn(before)].filter(differs);
   const lines = columnsFor(space.fields, names).map(({ name, field, label }) => {
-    const shown = (/** @type {Row} */ it) =>
-      shownField(it, name, field, { read: documentsOf(space, it) });
+    const shown = (/** @type {Row} */ it) => shownIn(space, it, name, field);
     const change = hasBefore ? replacement(shown(before), shown(row)) : shown(row);
     return el("div", { class: "change" }, soft(label), el("div", {}, change));
   });
@@ -127,15 +127,9 @@ function historyItem(space, row, before) {
   return el(
     "li",
     {},
-    el(
-      "div",
-      { class: "version" },
-      el("strong", {}, `Version ${row.version ?? 0}`),
-      row.signers.map(signer),
-      row.time && soft(moment(row.time)),
-    ),
+    originOf(row),
     row.breach &&
-      el("p", {}, !isUnchecked(row.breach) && [tag("bad", "Breach"), " "], words(row.breach)),
+      el("p", {}, !isUnchecked(row.breach) && [tag("bad", "Breach"), " "], inLabels(row.breach, space)),
     difference(space, row, before),
   );
 }
@@ -236,6 +230,7 @@ function page(space, row, history, isDeletable, related, reload) {
     ],
     row.time && [el("h2", {}, "Last change"), el("p", {}, moment(row.time))],
     evidence.caution && [el("h2", {}, "Proof"), evidence.caution],
+    erasureOf(space, row, reload),
     space.write_obstacle && [el("h2", {}, "Read only"), whyReadOnly(space)],
   );
   return [
@@ -263,7 +258,7 @@ export async function record({ subject, signal }) {
     if (related.some(({ found }) => isOutOfDate(found))) setTimeout(reload, LOADING_PAUSE_MS);
 
     // Most changes of the space are about other records, and must not disturb the reader.
-    const current = JSON.stringify([row, history.is_closed, related]);
+    const current = JSON.stringify([row, history, related]);
     if (current === drawn) return;
     const isDeletable = !history.is_closed && (await mayDelete(space, row));
     signal.throwIfAborted();

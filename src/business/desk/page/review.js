@@ -7,6 +7,7 @@ import { words } from "../shown.js";
 import { ApiError, hasCode } from "./api.js";
 import { company, companyName } from "./cells.js";
 import { action, labelled, messageOf, toast, warning } from "./controls.js";
+import { erasureHint } from "./erasure.js";
 import { readInbox, session, spaceNamed } from "./session.js";
 import { Signing } from "./signing.js";
 import { shownTerms } from "./terms.js";
@@ -166,5 +167,7 @@ export function showReview(dialog, review) {
     words(companyName(signer)),
     ".",
   );
-  dialog.show("Review and sign", [who, shownTerms(terms), settings], [back, signButton]);
+  const changed = new Set(changes.filter(({ version }) => version !== 0).map(({ space }) => space));
+  const hints = session.rulebook.spaces.filter(({ name }) => changed.has(name)).map(erasureHint);
+  dialog.show("Review and sign", [who, shownTerms(terms), hints, settings], [back, signButton]);
 }

@@ -9,9 +9,9 @@ import { el } from "../dom.js";
 /** @import { Attachment } from "./types.js" */
 
 const PHOTO_NAME = /\.(jpe?g|png|webp|gif|avif)$/i;
-/** These limits leave room for the photo of a good phone. A larger one can still be downloaded. */
-const PHOTO_BYTES_MAX = 20 << 20;
-const PHOTO_PIXELS_MAX = 64_000_000;
+/** These limits leave room for a 64-megapixel phone. A larger one can still be downloaded. */
+const PHOTO_BYTES_MAX = 32 << 20;
+const PHOTO_PIXELS_MAX = 1 << 26;
 /** Twice the size on the page, for dense screens. */
 const SIDE_PIXELS = 288;
 

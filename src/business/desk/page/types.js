@@ -10,6 +10,7 @@
  * @property {string} [key]
  * @property {string} [field]
  * @property {string} [computed_value]
+ * @property {number} [line] The line of `field` that is at fault, which the form works out.
  * @property {string[]} [partners]
  */
 /** @typedef {{company: string, has_provider: boolean}} Status */
@@ -39,6 +40,7 @@
  * @property {string} [time_zone]
  * @property {string[]} members
  * @property {boolean} has_partners
+ * @property {boolean} [has_full_proofs]
  * @property {Record<string, string>} [labels]
  * @property {Space[]} spaces
  */
@@ -78,6 +80,9 @@
  * @property {{space: string, field: string}[]} related
  * @property {Action[]} actions
  * @property {string} [write_obstacle]
+ * @property {boolean} is_forgettable
+ * @property {string[]} erasable_fields
+ * @property {string} [erase_obstacle]
  * @property {string} [key_template]
  * @property {string[]} key_fields
  * @property {"changeable" | "append-only" | "once"} mode
@@ -111,7 +116,7 @@
  */
 /** @typedef {{name: string, person?: string, person_name?: string}} Signer */
 /** @typedef {{name: string, reason: string}} HiddenField */
-/** @typedef {{name: string, size: number | string, sha256: string}} Attachment */
+/** @typedef {{name: string, size: number | string, sha256: string, at?: string}} Attachment */
 /**
  * @typedef {object} Row One version of a record.
  * @property {string} key
@@ -128,7 +133,9 @@
  * @property {Dispute} [dispute]
  * @property {{name: string, value?: string}[]} [totals]
  * @property {number} [erasures]
+ * @property {string[]} [erased_documents]
  */
+/** @typedef {{approvals_missing: number, other_companies: string[], notes: string[]}} Erased */
 /**
  * @typedef {object} Dispute The details of a breach.
  * @property {number} [version]

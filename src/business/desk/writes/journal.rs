@@ -14,7 +14,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_client::entries::Error;
 use consortium_crypto::{Digest, sha256};
 use consortium_machine::business_mutants::Bug;
 use consortium_records::Condition;
@@ -306,7 +305,7 @@ impl Desk {
         match Box::pin(self.entries.require_no_effect(&id.to_string())).await {
             Ok(()) => problem,
             Err(error) if error.is_in_doubt() => outcome_unknown(),
-            Err(error) => unavailable(error),
+            Err(error) => Problem::unavailable(error),
         }
     }
 
@@ -316,16 +315,12 @@ impl Desk {
         id: Digest,
     ) -> Result<Option<Vec<(Bytes, Condition)>>, Problem> {
         let found = Box::pin(self.entries.signed_conditions(&id.to_string())).await;
-        found.map_err(unavailable)
+        found.map_err(Problem::unavailable)
     }
 
     pub(crate) async fn is_signed(&self, id: Digest) -> Result<bool, Problem> {
         Ok(self.signed_conditions(id).await?.is_some())
     }
-}
-
-fn unavailable(error: Error) -> Problem {
-    Code::Unavailable.because(format!("the ledger is unavailable: {error}"))
 }
 
 pub(crate) fn key_reused() -> Problem {

@@ -491,7 +491,7 @@ mod tests {
         other.log.save(vec![other.item(1, "other")]).await.unwrap();
         let dir = other.copy();
 
-        // This is what a desk of release 0.6.0 has left.
+        // This store has its notes itself, and no id of a log.
         let earlier = tempfile::tempdir().unwrap();
         let path = earlier.path().join("store");
         let store = Store::open(&path, &SecretKey::from_seed([1; 32])).unwrap();

@@ -2,6 +2,7 @@
 
 mod candidates;
 pub(crate) mod derived;
+mod erase;
 pub(crate) mod journal;
 pub(crate) mod log;
 pub(crate) mod plan;

@@ -1,4 +1,4 @@
-//! The only calls that sign changes of records, agreements and closings. Callers check the rights.
+//! Signs changes of records, agreements and closings. Callers check the rights.
 //!
 //! Writes and proposals always have an id. An acceptance or a rejection needs none, because the
 //! agreement's own state lets it happen only once.

@@ -139,6 +139,14 @@ impl Desk {
         parties: &BTreeSet<Who>,
         book: &Book,
     ) -> Result<(), Problem> {
+        // The client checks private rules before the members see the conditions, and would blame a
+        // rule that the new record breaks only together with the existing one's totals.
+        for (key, condition) in &terms.transaction.conditions {
+            if *condition == Condition::Version(0) && self.mirror.last_known_row(key).is_some() {
+                return Err(book.locate(rejection::changed_meanwhile(), key));
+            }
+        }
+
         let operation = encode(&if parties.is_empty() {
             write_of(terms.clone())
         } else {
