@@ -1,30 +1,19 @@
 //! Decodes text files that were saved by editors and spreadsheets.
 //!
-//! UTF-8 and UTF-16 are accepted, with or without a byte-order mark. Any other encoding, such as
+//! A file is UTF-8, unless a byte order mark says that it is UTF-16. Any other encoding, such as
 //! Latin-1, is rejected with a line number, because guessing it could silently change characters.
 
 use std::io;
 
-/// The UTF-8 byte-order mark.
-const MARK: &[u8] = &[0xef, 0xbb, 0xbf];
-
-/// The reason why a file could not be decoded as text.
+/// A file could not be decoded as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum EncodingError {
-    /// The file starts like UTF-16 but is not valid UTF-16.
-    #[error("the file starts like UTF-16 but is not valid UTF-16; save it as UTF-8")]
-    BrokenUtf16,
-    /// The file is not valid UTF-8.
-    #[error(
-        "line {line} contains the byte {byte:#04x}, which is not valid UTF-8; the file has another \
-         encoding, such as Latin-1: save it as UTF-8"
-    )]
-    Other {
-        /// The line of the first invalid byte, counted from 1.
-        line: usize,
-        /// The first invalid byte.
-        byte: u8,
-    },
+#[error(
+    "line {line} is not valid {encoding}; if the file has another encoding, such as Latin-1, save \
+     it as UTF-8"
+)]
+pub struct EncodingError {
+    line: usize,
+    encoding: &'static str,
 }
 
 impl From<EncodingError> for io::Error {
@@ -40,48 +29,22 @@ impl From<EncodingError> for io::Error {
 ///
 /// Fails if the file is neither UTF-8 nor UTF-16.
 pub fn saved_text(bytes: &[u8]) -> Result<String, EncodingError> {
-    let text = decoded(bytes)?;
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed {
+        let valid = text
+            .chars()
+            .take_while(|letter| *letter != char::REPLACEMENT_CHARACTER);
+        return Err(EncodingError {
+            line: 1 + valid.filter(|letter| *letter == '\n').count(),
+            encoding: encoding.name(),
+        });
+    }
 
     // Classic Mac OS and some spreadsheets end lines with a carriage return alone.
     if text.contains('\r') && !text.contains('\n') {
         return Ok(text.replace('\r', "\n"));
     }
-    Ok(text)
-}
-
-fn decoded(bytes: &[u8]) -> Result<String, EncodingError> {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        // Our documents start with an ASCII character, so a zero byte next to it indicates UTF-16
-        // without a byte-order mark.
-        [1..=0x7f, 0, ..] => utf_16(bytes, u16::from_le_bytes),
-        [0, 1..=0x7f, ..] => utf_16(bytes, u16::from_be_bytes),
-        _ => utf_8(bytes.strip_prefix(MARK).unwrap_or(bytes)),
-    }
-}
-
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
-    let (pairs, []) = bytes.as_chunks::<2>() else {
-        return Err(EncodingError::BrokenUtf16);
-    };
-
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.map_err(|_| EncodingError::BrokenUtf16)
-}
-
-fn utf_8(bytes: &[u8]) -> Result<String, EncodingError> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(text.to_owned()),
-        Err(error) => {
-            let (before, rest) = bytes.split_at(error.valid_up_to());
-            Err(EncodingError::Other {
-                line: 1 + before.iter().filter(|byte| **byte == b'\n').count(),
-                byte: rest.first().copied().unwrap_or_default(),
-            })
-        }
-    }
+    Ok(text.into_owned())
 }
 
 /// Characters that word processors substitute for ASCII, such as curly quotes. Each entry pairs
@@ -114,11 +77,9 @@ mod tests {
         let big: Vec<u8> = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();
         for bytes in [
             text.as_bytes().to_vec(),
-            [MARK, text.as_bytes()].concat(),
+            [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [&[0xff, 0xfe], &little[..]].concat(),
             [&[0xfe, 0xff], &big[..]].concat(),
-            little,
-            big,
         ] {
             assert_eq!(saved_text(&bytes).as_deref(), Ok(text));
         }
@@ -137,11 +98,12 @@ mod tests {
 
     #[test]
     fn what_is_no_unicode_is_refused_with_its_line() {
-        let latin = b"put a 1\nput caf\xe9 2\n";
-        let (line, byte) = (2, 0xe9);
-        assert_eq!(saved_text(latin), Err(EncodingError::Other { line, byte }));
-        for bytes in [&[0xff, 0xfe, 0x7b][..], &[0xff, 0xfe, 0x00, 0xd8]] {
-            assert_eq!(saved_text(bytes), Err(EncodingError::BrokenUtf16));
+        for (bytes, line, encoding) in [
+            (&b"put a 1\nput caf\xe9 2\n"[..], 2, "UTF-8"),
+            (b"\xff\xfe\x7b", 1, "UTF-16LE"),
+            (b"\xff\xfe\x00\xd8", 1, "UTF-16LE"),
+        ] {
+            assert_eq!(saved_text(bytes), Err(EncodingError { line, encoding }));
         }
         assert_eq!(saved_text(b"").as_deref(), Ok(""));
     }
