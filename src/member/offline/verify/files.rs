@@ -1,6 +1,6 @@
 //! Checks the names and small files in a data directory, and finds the process that is using it.
 //!
-//! Symbolic links are reported and not followed.
+//! Symbolic links are followed, as the member does, so that a part may be on another disk.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -81,7 +81,11 @@ impl Folder<'_> {
             };
             let entry = entry.map_err(failed)?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let kind = entry.file_type().map_err(failed)?;
+            let kind = match fs::metadata(entry.path()) {
+                Ok(target) => target.file_type(),
+                // A link that leads nowhere is reported below.
+                Err(_) => entry.file_type().map_err(failed)?,
+            };
             let file = Path::new(folder).join(&name).display().to_string();
 
             let is_known = match folder {
