@@ -106,7 +106,7 @@ fn body(input: &[u8]) -> Run {
             Run::accepted_if(chunk.is_some())
         }
         [STATEMENT, text @ ..] => Run::accepted_if(statement::Statement::parse(text).is_some()),
-        [RESPONSE, bytes @ ..] => Run::accepted_if(Token::read(bytes, STAMPED).is_ok()),
+        [RESPONSE, bytes @ ..] => Run::accepted_if(Token::is_well_formed(bytes, STAMPED)),
         [BLOCKS, items @ ..] => {
             let extent = build_extent(items);
             let mut run = Run::accepted_if(check_extent(&extent));

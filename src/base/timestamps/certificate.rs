@@ -1,7 +1,7 @@
-//! Reads the names and the expiry of a certificate, which webpki does not expose.
+//! Reads the name and the expiry of a certificate.
 //!
-//! Only those fields are decoded, because `x509-cert` rejects some certificates that webpki and
-//! OpenSSL accept, such as one with a very long serial number.
+//! Only those fields are decoded, because `x509-cert` rejects some certificates that OpenSSL
+//! accepts, such as one with a very long serial number.
 
 use rustls::pki_types::CertificateDer;
 use x509_cert::der::asn1::AnyRef;
@@ -12,12 +12,10 @@ use x509_cert::time::Validity;
 use crate::{TokenError, elements, malformed};
 
 /// A certificate whose signature has not been verified.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Certificate {
     pub(crate) der: CertificateDer<'static>,
     pub(crate) subject: String,
-    pub(crate) issuer: String,
-    pub(crate) start_seconds: u64,
     pub(crate) expiry_seconds: u64,
 }
 
@@ -29,15 +27,13 @@ impl Certificate {
 
         // This drops the optional fields, of which the version precedes those that we need.
         fields.retain(|field| !field.tag().is_context_specific());
-        let [_serial, _algorithm, issuer, validity, subject, ..] = fields[..] else {
+        let [_serial, _algorithm, _issuer, validity, subject, ..] = fields[..] else {
             return Err(incomplete());
         };
 
         let validity: Validity = validity.decode_as()?;
         Ok(Self {
             subject: subject.decode_as::<Name>()?.to_string(),
-            issuer: issuer.decode_as::<Name>()?.to_string(),
-            start_seconds: validity.not_before.to_unix_duration().as_secs(),
             expiry_seconds: validity.not_after.to_unix_duration().as_secs(),
             der,
         })

@@ -58,8 +58,8 @@ pub enum TokenError {
         /// The reason why the chain was rejected.
         why: String,
     },
-    /// Only OpenSSL can verify the token, and it cannot be run.
-    #[error("its algorithms or certificates need the program `openssl`, which has failed: {why}")]
+    /// OpenSSL cannot be run.
+    #[error("time stamps are verified by the program `openssl`, which has failed: {why}")]
     NeedsOpenssl {
         /// The error from the operating system.
         why: String,

@@ -1,9 +1,8 @@
-//! Lets OpenSSL verify the signatures and chains that ring and webpki cannot judge.
+//! Lets OpenSSL verify signatures and chains.
 //!
-//! Those libraries were made for TLS. They lack ECDSA with SHA-512, the curve P-521, the Brainpool
-//! curves, keys that are restricted to RSA-PSS, and critical certificate policies, all of which an
-//! authority may use. OpenSSL is never asked about a token that they have found to be invalid. We
-//! use its commands `cms` and `verify`, because `ts -verify` does not support RSA-PSS.
+//! Our TLS libraries lack ECDSA with SHA-512, the curve P-521, the Brainpool curves, keys that are
+//! restricted to RSA-PSS, and critical certificate policies, all of which an authority may use. We
+//! run the commands `cms` and `verify`, because `ts -verify` does not support RSA-PSS.
 
 use std::process::{Command, Output};
 use std::{fs, io};
@@ -27,7 +26,7 @@ pub(crate) fn verify_signature(token: &Token) -> Result<(), TokenError> {
         ("token", granted(token.response())?.to_der()?),
         ("signer", pem(&token.signer.certificate.der)),
     ];
-    check(arguments, &files)
+    run(arguments, &files)?.map_err(|_| TokenError::Signature)
 }
 
 /// Verifies that a chain leads from the signer to one of `roots` at the token's time.
@@ -36,8 +35,8 @@ pub(crate) fn verify_chain(
     issuers: &[CertificateDer<'_>],
     roots: &[CertificateDer<'_>],
 ) -> Result<(), TokenError> {
-    // As in webpki, a root need not be self-signed, and SHA-1 and short keys are rejected. Unlike
-    // `-CAfile`, the option `-trusted` excludes the system's roots.
+    // A root need not be self-signed, and SHA-1 and short keys are rejected. Unlike `-CAfile`, the
+    // option `-trusted` excludes the system's roots.
     let arguments = format!(
         "verify -purpose timestampsign -partial_chain -auth_level 2 -attime {} \
          -trusted roots -untrusted issuers signer",
@@ -48,26 +47,28 @@ pub(crate) fn verify_chain(
         ("issuers", issuers.iter().flat_map(pem).collect()),
         ("signer", pem(&token.signer.certificate.der)),
     ];
-    check(&arguments, &files)
+    run(&arguments, &files)?.map_err(|why| TokenError::Untrusted { why })
 }
 
-fn check(arguments: &str, files: &[(&str, Vec<u8>)]) -> Result<(), TokenError> {
-    let output = run(arguments, files).map_err(|error| TokenError::NeedsOpenssl {
-        why: error.to_string(),
-    })?;
-    if output.status.success() {
-        return Ok(());
-    }
+/// Returns the verdict of `openssl`, or an error if it has not reached one.
+fn run(arguments: &str, files: &[(&str, Vec<u8>)]) -> Result<Result<(), String>, TokenError> {
+    let failed = |why| TokenError::NeedsOpenssl { why };
+    let output = output(arguments, files).map_err(|error| failed(error.to_string()))?;
 
-    // The first line names the certificate or the step, and the second one its defect.
-    let messages = String::from_utf8_lossy(&output.stderr);
-    let reason = Vec::from_iter(messages.lines().take(2)).join(": ");
-    let why = format!("`openssl` has rejected it with {reason:?}");
-    Err(TokenError::Untrusted { why })
+    match output.status.code() {
+        None => Err(failed(output.status.to_string())),
+        Some(0) => Ok(Ok(())),
+        Some(_) => {
+            // The first line names the certificate, and the second one its defect.
+            let messages = String::from_utf8_lossy(&output.stderr);
+            let reason = Vec::from_iter(messages.lines().take(2)).join(": ");
+            Ok(Err(format!("`openssl` has rejected it with {reason:?}")))
+        }
+    }
 }
 
 /// Runs `openssl` in a temporary directory that contains `files`.
-fn run(arguments: &str, files: &[(&str, Vec<u8>)]) -> io::Result<Output> {
+fn output(arguments: &str, files: &[(&str, Vec<u8>)]) -> io::Result<Output> {
     let dir = tempfile::tempdir()?;
     for (name, contents) in files {
         fs::write(dir.path().join(name), contents)?;

@@ -10,23 +10,20 @@
 //! - A chain leads to a root without any certificate that expires before the reported time. Tested
 //!   by `a_token_expires_with_the_weakest_certificate_of_its_best_chain`.
 
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use rustls::pki_types::{CertificateDer, UnixTime};
-use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
+use rustls::pki_types::CertificateDer;
 
 use crate::certificate::Certificate;
 use crate::{Token, TokenError, openssl};
-
-/// The encoded object identifier of the key usage `timeStamping`, 1.3.6.1.5.5.7.3.8.
-const TIME_STAMPING: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 8];
-
-const NOT_VALID: &str = "one of its certificates was not valid at the time of the stamp";
 
 /// The certificates that vouch for time-stamping authorities.
 #[derive(Clone, Debug)]
 pub struct Roots {
     certificates: Vec<Certificate>,
+    /// The last token whose chain lasts as long as its signer's certificate. An archive has
+    /// thousands of later ones with the same chain, which need no further process.
+    known: Arc<Mutex<Option<Token>>>,
 }
 
 /// What [`Roots::verify`] has found out about a token.
@@ -43,16 +40,21 @@ impl Roots {
     pub fn new(encoded: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut certificates = Vec::new();
         for der in encoded {
-            anchor_from_trusted_cert(&der).ok()?;
             certificates.push(Certificate::read(der).ok()?);
         }
-        Some(Self { certificates })
+        Some(Self {
+            certificates,
+            known: Arc::default(),
+        })
     }
 
     /// Trusts whoever has signed `token`. This shows that it can be verified, but not who made it.
     pub fn of_signer(token: &Token) -> Self {
         let certificates = vec![token.signer.certificate.clone()];
-        Self { certificates }
+        Self {
+            certificates,
+            known: Arc::default(),
+        }
     }
 
     /// Verifies that a trusted authority signed `token`. If several chains lead to a root, the one
@@ -62,66 +64,48 @@ impl Roots {
     ///
     /// Fails if no chain of certificates that was valid at the token's time leads to a root.
     pub fn verify(&self, token: &Token) -> Result<Trusted, TokenError> {
-        let signer = &token.signer.certificate;
-        if !(signer.start_seconds..=signer.expiry_seconds).contains(&token.time_seconds()) {
-            return Err(untrusted(NOT_VALID));
-        }
-        if !token.signer.is_checked {
-            openssl::verify_signature(token)?;
-        }
-
         // Usually the signer's own certificate is the first to expire.
-        let lasts_until = |seconds: &u64| self.verify_chain(token, *seconds).is_ok();
-        let expiry_seconds = signer.expiry_seconds;
-        if lasts_until(&expiry_seconds) {
+        let expiry_seconds = token.signer.certificate.expiry_seconds;
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if known
+            .as_ref()
+            .is_some_and(|known| shares_chain(token, known))
+        {
+            return Ok(Trusted { expiry_seconds });
+        }
+        if self.verify_chain(token, expiry_seconds).is_ok() {
+            *known = Some(token.clone());
             return Ok(Trusted { expiry_seconds });
         }
         self.verify_chain(token, 0)?;
 
-        // Both webpki and OpenSSL stop at the first chain that they find, which may lead through an
-        // old copy of a renewed certificate. We therefore withhold as many from them as we can.
+        // OpenSSL stops at the first chain that it finds, which may lead through an old copy of a
+        // renewed certificate. We therefore withhold as many from it as we can.
         let all = token.signer.included.iter().chain(&self.certificates);
         let mut expiries = Vec::from_iter(all.map(|certificate| certificate.expiry_seconds));
-        expiries.retain(|seconds| (token.time_seconds()..signer.expiry_seconds).contains(seconds));
+        expiries.retain(|seconds| (token.time_seconds()..expiry_seconds).contains(seconds));
         expiries.sort_unstable();
-        expiries.truncate(expiries.partition_point(lasts_until));
+        let count = expiries.partition_point(|seconds| self.verify_chain(token, *seconds).is_ok());
 
-        let expiry_seconds = expiries.pop().ok_or_else(|| untrusted(NOT_VALID))?;
+        let Some(&expiry_seconds) = expiries[..count].last() else {
+            let why = "one of its certificates was not valid at the time of the stamp".into();
+            return Err(TokenError::Untrusted { why });
+        };
         Ok(Trusted { expiry_seconds })
     }
 
     /// Looks for a chain among the certificates that do not expire before `until_seconds`.
     fn verify_chain(&self, token: &Token, until_seconds: u64) -> Result<(), TokenError> {
         let issuers = lasting(&token.signer.included, until_seconds);
-        let roots = lasting(&self.certificates, until_seconds);
-
-        // If ring has not used the signer's key, OpenSSL must judge its strength.
-        let error = match verify_with_webpki(token, &issuers, &roots) {
-            Ok(()) if token.signer.is_checked => return Ok(()),
-            Err(error) if !is_unsupported(&error) => error,
-            Ok(()) | Err(_) => return openssl::verify_chain(token, &issuers, &roots),
-        };
-
-        let why = if error == Error::UnknownIssuer {
-            format!(
-                "the chain of {:?} needs the certificate of {:?}, which is not a named root",
-                token.authority(),
-                last_issuer(token)
-            )
-        } else if matches!(
-            error,
-            Error::CertExpired { .. } | Error::CertNotValidYet { .. }
-        ) {
-            NOT_VALID.into()
-        } else {
-            format!("its chain of certificates is invalid ({error})")
-        };
-        Err(TokenError::Untrusted { why })
+        openssl::verify_chain(token, &issuers, &lasting(&self.certificates, until_seconds))
     }
 }
 
-fn untrusted(why: &str) -> TokenError {
-    TokenError::Untrusted { why: why.into() }
+/// Returns whether `token` has the certificates of `known`, and was made after it but before the
+/// signer's certificate expired.
+fn shares_chain(token: &Token, known: &Token) -> bool {
+    let period = known.time_seconds()..known.signer.certificate.expiry_seconds;
+    token.signer == known.signer && period.contains(&token.time_seconds())
 }
 
 fn lasting(certificates: &[Certificate], until_seconds: u64) -> Vec<CertificateDer<'_>> {
@@ -130,59 +114,4 @@ fn lasting(certificates: &[Certificate], until_seconds: u64) -> Vec<CertificateD
         .filter(|certificate| certificate.expiry_seconds >= until_seconds)
         .map(|certificate| certificate.der.as_ref().into())
         .collect()
-}
-
-/// Returns the name of the issuer at which the token's own certificates end.
-fn last_issuer(token: &Token) -> &str {
-    let included = &token.signer.included;
-    let mut issuer = &token.signer.certificate.issuer;
-
-    // The number of steps is limited, because the names can form a cycle.
-    for _ in included {
-        if let Some(next) = included.iter().find(|next| next.subject == *issuer) {
-            issuer = &next.issuer;
-        }
-    }
-    issuer
-}
-
-fn verify_with_webpki(
-    token: &Token,
-    issuers: &[CertificateDer<'_>],
-    roots: &[CertificateDer<'_>],
-) -> Result<(), Error> {
-    let certificate = &token.signer.certificate.der;
-    let signer = EndEntityCert::try_from(certificate)?;
-    if roots.contains(certificate) {
-        return Ok(());
-    }
-
-    let anchors: Result<Vec<_>, Error> = roots.iter().map(anchor_from_trusted_cert).collect();
-    let anchors = anchors?;
-    let time = UnixTime::since_unix_epoch(Duration::from_secs(token.time_seconds()));
-
-    // The signer's own usage has been checked. An issuer may have none, which allows any.
-    let path = signer.verify_for_usage(
-        ALL_VERIFICATION_ALGS,
-        &anchors,
-        issuers,
-        time,
-        KeyUsage::required_if_present(TIME_STAMPING),
-        None,
-        None,
-    );
-    path.map(drop)
-}
-
-/// Returns whether the chain may be valid, but has something that TLS certificates do not use.
-fn is_unsupported(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::CaUsedAsEndEntity
-            | Error::NameConstraintViolation
-            | Error::UnsupportedCriticalExtension
-            | Error::UnsupportedNameType
-            | Error::UnsupportedSignatureAlgorithmContext(_)
-            | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_)
-    )
 }

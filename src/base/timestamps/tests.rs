@@ -71,25 +71,24 @@ fn a_token_is_trusted_only_under_its_own_root() {
         ..Profile::default()
     };
 
-    for (profile, is_supported_by_ring) in [
-        (with_settings(RSA, "ess_cert_id_alg = sha1"), true),
-        (with_settings(RSA, "signer_digest = sha384"), true),
-        (with_settings(RSA, "signer_digest = sha512"), true),
-        (with_settings(P256, "ess_cert_id_alg = sha512"), true),
-        (with_settings(P256, "signer_digest = sha384"), true),
-        (with_settings(P256, "clock_precision_digits = 6"), true),
-        (with_settings(P256, "ordering = yes\ntsa_name = yes"), true),
+    for profile in [
+        with_settings(RSA, "ess_cert_id_alg = sha1"),
+        with_settings(RSA, "signer_digest = sha384"),
+        with_settings(RSA, "signer_digest = sha512"),
+        with_settings(P256, "ess_cert_id_alg = sha512"),
+        with_settings(P256, "signer_digest = sha384"),
+        with_settings(P256, "clock_precision_digits = 6"),
+        with_settings(P256, "ordering = yes\ntsa_name = yes"),
         // The token then has its certificates out of order, and the signer's twice.
-        (with_settings(P256, "certs = all.pem"), true),
-        (with_settings(P384, "ess_cert_id_chain = yes"), true),
-        (with_settings(P384, "signer_digest = sha384"), true),
-        (with_settings(P384, "signer_digest = sha512"), false),
-        (with_settings(P521, "signer_digest = sha512"), false),
-        (policy, true),
+        with_settings(P256, "certs = all.pem"),
+        with_settings(P384, "ess_cert_id_chain = yes"),
+        with_settings(P384, "signer_digest = sha384"),
+        with_settings(P384, "signer_digest = sha512"),
+        with_settings(P521, "signer_digest = sha512"),
+        policy,
     ] {
         let authority = Authority::new(profile);
         let token = stamp(&authority).unwrap_or_else(|error| panic!("{profile:?}: {error}"));
-        assert_eq!(token.signer.is_checked, is_supported_by_ring, "{profile:?}");
         assert!(token.authority().starts_with("CN=signer"));
 
         let both = roots_of(&[&stranger, &authority]);
@@ -106,11 +105,7 @@ fn a_token_is_trusted_only_under_its_own_root() {
         let mut forged = token.response().to_vec();
         *forged.last_mut().unwrap() ^= 1;
         let verdict = Token::read(&forged, DATA).and_then(|token| both.verify(&token));
-        if is_supported_by_ring {
-            assert_eq!(verdict, Err(TokenError::Signature), "{profile:?}");
-        } else {
-            assert!(matches!(verdict, Err(TokenError::Untrusted { .. })));
-        }
+        assert_eq!(verdict, Err(TokenError::Signature), "{profile:?}");
     }
 }
 
@@ -134,7 +129,8 @@ fn no_changed_byte_changes_what_a_trusted_token_says() {
         let times = (token.latest_seconds(), roots.verify(token));
         (times, token.authority().to_owned(), token.nonce.clone())
     };
-    for position in 0..token.response.len() {
+    // Each change starts a process, so the quick run takes a sample.
+    for position in (0..token.response.len()).step_by(consortium_testing::tiered(7, 1)) {
         let truncated = Token::read(&token.response[..position], DATA);
         assert!(matches!(truncated, Err(TokenError::Malformed { .. })));
 
@@ -180,48 +176,52 @@ fn a_certificate_must_be_valid_at_the_time_of_the_stamp() {
         });
 
         for root in ["root", name] {
-            let why = "one of its certificates was not valid at the time of the stamp".into();
-            let verdict = trusting(&authority, &[root]).verify(&token);
-            assert_eq!(verdict, Err(TokenError::Untrusted { why }), "{name} {root}");
+            let error = trusting(&authority, &[root]).verify(&token).unwrap_err();
+            assert!(
+                error.to_string().contains("has expired"),
+                "{name} {root}: {error}"
+            );
         }
     }
 }
 
 #[test]
 fn a_token_expires_with_the_weakest_certificate_of_its_best_chain() {
-    // Only OpenSSL can verify the second chain.
-    for issuer_key in [P256, P521] {
-        let authority = Authority::new(Profile {
-            issuer_key,
-            issuer_days: 100,
-            ..Profile::default()
-        });
-        reissue(&authority, "root", "old-root", 10);
-        reissue(&authority, "issuer", "new-issuer", 1000);
-        let token = stamp(&authority).unwrap();
+    let authority = Authority::new(Profile {
+        issuer_days: 100,
+        ..Profile::default()
+    });
+    reissue(&authority, "root", "old-root", 10);
+    reissue(&authority, "issuer", "new-issuer", 1000);
+    let token = stamp(&authority).unwrap();
 
-        for (roots, weakest) in [
-            (&["root"][..], "issuer"),
-            (&["old-root"], "old-root"),
-            (&["old-root", "root"], "issuer"),
-            (&["issuer"], "issuer"),
-            (&["root", "new-issuer"], "signer"),
-            (&["signer"], "signer"),
-        ] {
-            let trusted = trusting(&authority, roots).verify(&token).unwrap();
-            let want = certificate(&authority, weakest).expiry_seconds;
-            assert_eq!(trusted.expiry_seconds, want, "{issuer_key} {roots:?}");
-        }
+    for (roots, weakest) in [
+        (&["root"][..], "issuer"),
+        (&["old-root"], "old-root"),
+        (&["old-root", "root"], "issuer"),
+        (&["issuer"], "issuer"),
+        (&["root", "new-issuer"], "signer"),
+        (&["signer"], "signer"),
+    ] {
+        let trusted = trusting(&authority, roots).verify(&token).unwrap();
+        let want = certificate(&authority, weakest).expiry_seconds;
+        assert_eq!(trusted.expiry_seconds, want, "{roots:?}");
     }
 }
 
 #[test]
-fn a_missing_issuer_is_named() {
-    let authority = Authority::new(with_settings(P256, "certs = root.pem"));
-    let token = stamp(&authority).unwrap();
-    let error = roots_of(&[&authority]).verify(&token).unwrap_err();
-    let issuer = certificate(&authority, "issuer").subject;
-    assert!(error.to_string().contains(&issuer), "{error}");
+fn an_issuer_that_is_restricted_to_tls_cannot_vouch_for_an_authority() {
+    let authority = Authority::new(Profile::default());
+    let roots = roots_of(&[&authority]);
+    roots.verify(&stamp(&authority).unwrap()).unwrap();
+
+    let extensions = "basicConstraints = critical, CA:TRUE\nextendedKeyUsage = serverAuth";
+    fs::write(authority.path("tls.cnf"), extensions).unwrap();
+    authority.openssl(
+        "x509 -req -in issuer.csr -CA root.pem -CAkey root.key -extfile tls.cnf -out issuer.pem",
+    );
+    let verdict = roots.verify(&stamp(&authority).unwrap());
+    assert!(matches!(verdict, Err(TokenError::Untrusted { .. })));
 }
 
 #[test]
@@ -237,12 +237,12 @@ fn rsa_pss_is_verified_with_any_parameters() {
     authority.openssl("ts -reply -config openssl.cnf -in reply.tsr -token_out -out token");
     authority.openssl("cms -verify -noverify -binary -inform DER -in token -out content");
 
-    for (digest, mask, salt_bytes, is_supported_by_ring) in [
-        ("sha256", "sha256", 32, true),
-        ("sha384", "sha384", 48, true),
-        ("sha512", "sha512", 64, true),
-        ("sha256", "sha256", 20, false),
-        ("sha512", "sha256", 64, false),
+    for (digest, mask, salt_bytes) in [
+        ("sha256", "sha256", 32),
+        ("sha384", "sha384", 48),
+        ("sha512", "sha512", 64),
+        ("sha256", "sha256", 20),
+        ("sha512", "sha256", 64),
     ] {
         let options = format!(
             "-certfile issuer.pem -md {digest} -keyopt rsa_padding_mode:pss \
@@ -250,7 +250,6 @@ fn rsa_pss_is_verified_with_any_parameters() {
         );
         let mut response = sign_content(&authority, &options);
         let token = Token::read(&response, DATA).unwrap();
-        assert_eq!(token.signer.is_checked, is_supported_by_ring, "{options}");
         assert_eq!(roots.verify(&token).err(), None, "{options}");
 
         *response.last_mut().unwrap() ^= 1;

@@ -14,7 +14,7 @@ use x509_cert::der::{Decode, Encode, Tag, TagNumber, Tagged};
 use x509_tsp::{Accuracy, MessageImprint, TspVersion};
 
 use crate::signer::Signer;
-use crate::{TokenError, elements, malformed};
+use crate::{TokenError, elements, malformed, openssl};
 
 /// The largest response that is accepted. One with three RSA certificates has about 6 KiB.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -40,12 +40,24 @@ pub struct Token {
 }
 
 impl Token {
-    /// Decodes a `TimeStampResp`, which must stamp the SHA-256 digest of `data`.
+    /// Decodes a `TimeStampResp`, which must stamp the SHA-256 digest of `data`, and verifies its
+    /// signature.
     ///
     /// # Errors
     ///
     /// Fails if the response is a rejection, is damaged, or belongs to other data.
     pub fn read(response: &[u8], data: &[u8]) -> Result<Self, TokenError> {
+        let token = Self::decode(response, data)?;
+        openssl::verify_signature(&token)?;
+        Ok(token)
+    }
+
+    /// Returns whether [`Token::read`] would get as far as the signature. This starts no process.
+    pub fn is_well_formed(response: &[u8], data: &[u8]) -> bool {
+        Self::decode(response, data).is_ok()
+    }
+
+    fn decode(response: &[u8], data: &[u8]) -> Result<Self, TokenError> {
         if response.len() > RESPONSE_BYTES_MAX {
             return Err(malformed("it is too long"));
         }
@@ -65,7 +77,7 @@ impl Token {
             Some(_) | None => return Err(malformed("the signed data is not a time stamp")),
         };
         let info = info.decode_as::<OctetStringRef<'_>>()?.as_bytes();
-        let signer = Signer::read(*signers, certificates(optional)?, info)?;
+        let signer = Signer::read(*signers, certificates(optional)?)?;
 
         let fields = Vec::<AnyRef<'_>>::from_der(info)?;
         let [version, _policy, imprint, _serial, time, optional @ ..] = &fields[..] else {

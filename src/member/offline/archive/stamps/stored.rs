@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
 use consortium_storage::{Objects, ObjectsError};
-use consortium_timestamps::{RESPONSE_BYTES_MAX, Token};
+use consortium_timestamps::{RESPONSE_BYTES_MAX, Token, TokenError};
 
 use super::StampError;
 use super::statement::{Renewal, STATEMENT_BYTES_MAX, StampId, Statement};
@@ -104,6 +104,15 @@ impl<'a> Stamps<'a> {
                 statement,
                 token,
             }),
+            // This says nothing about the stamp, so it must not be reported as damage.
+            Err(error @ TokenError::NeedsOpenssl { .. }) => {
+                return Err(ObjectsError::Refused {
+                    act: "verify",
+                    name: self.object(id),
+                    what: error.to_string(),
+                    next: "install OpenSSL 3, and check that TMPDIR is writable".into(),
+                });
+            }
             Err(error) => Err(format!("its response is invalid: {error}")),
         })
     }
