@@ -189,7 +189,7 @@ impl Ledger {
     /// Returns the median latency of sequential requests for `path` under `/v1`, without and with a
     /// proof.
     fn time(&self, path: impl Fn(u64) -> String) -> Value {
-        let (door, http) = (&self.members.apis()[0], reqwest::Client::new());
+        let (door, http) = (&self.members.apis()[0], consortium_testing::http());
         let [plain, certified] = [false, true].map(|is_certified| {
             let once = |read| {
                 let address = format!("{door}/v1/{}&certified={is_certified}", path(read));

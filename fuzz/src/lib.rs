@@ -17,7 +17,6 @@ mod budget;
 mod bundles;
 mod costs;
 mod documents;
-mod exemptions;
 mod fixture;
 mod forks;
 mod frames;
@@ -51,7 +50,6 @@ pub const TARGETS: [&Target; 17] = [
     &DOCUMENTS,
     &BUNDLES,
     &HEADERS,
-    &EXEMPTIONS,
     &WORKBOOKS,
     &RULEBOOKS,
 ];
@@ -60,7 +58,6 @@ pub use self::archives::ARCHIVES;
 pub use self::bundles::BUNDLES;
 pub use self::costs::{COSTS, costs_report};
 pub use self::documents::DOCUMENTS;
-pub use self::exemptions::EXEMPTIONS;
 pub use self::frames::FRAMES;
 pub use self::headers::HEADERS;
 pub use self::jsonb::JSONB;

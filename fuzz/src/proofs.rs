@@ -21,7 +21,7 @@ use consortium::blocks::receipts::{
 };
 use consortium::blocks::{Genesis, Step, ViewChain};
 use consortium::crypto::{Digest, PublicKey, SecretKey, Verifier};
-use consortium_keyfiles::{obstacles, pem};
+use consortium_keyfiles::pem;
 use consortium_node::access::fuzz_statement_frame;
 
 use crate::budget::{Budget, Cost};
@@ -267,7 +267,6 @@ fn check_certificate(file: &[u8]) -> bool {
     let Ok(chain) = pem::certificates(file) else {
         return false;
     };
-    obstacles::check_server(&chain).ok();
     pem::certified_key(chain, file).ok();
     true
 }
@@ -369,10 +368,6 @@ fn seeds() -> Vec<Vec<u8>> {
         include_str!("../../tests/system/credentials/test.key")
     );
     add(&[CERTIFICATE], both.as_bytes());
-    add(
-        &[CERTIFICATE],
-        &pem::certificates(both.as_bytes()).expect("PEM")[0],
-    );
     add(&[STEP], &TRUTH.steps[0].to_bytes());
     for key in [0, ENTRIES, ENTRIES + 1, ENTRIES + 2] {
         let proof = TRUTH.kv.prove(&[key], &TRUTH.kv_root);

@@ -238,7 +238,7 @@ Example for when only an archive is left, with new-0 as the only founder:
 const ARCHIVE_HELP: &str = "\
 The member can keep running, and several members can write to the same archive at once.
 Credentials come from the environment (docs/operate/archive.md lists all variables):
-  s3://  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; AWS_REGION, AWS_ENDPOINT,
+  s3://  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; AWS_REGION, AWS_ENDPOINT,
          and AWS_ALLOW_HTTP=true for an endpoint without TLS
   gs://  GOOGLE_SERVICE_ACCOUNT
   az://  AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY

@@ -116,13 +116,10 @@ fn run<E: Extension>(cli: &Cli<E>) -> Result<ExitCode, Failure> {
     let common = &cli.common;
     args::check_format(cli)?;
     cli.files.check(common)?;
-    let warnings = consortium_outbound::check_settings().map_err(|reason| {
+    consortium_outbound::check_settings().map_err(|reason| {
         let next = "correct or unset it. See docs/operate/configure.md#outgoing-connections";
         Failure::usage(ErrorName::InvalidConfig, reason, next)
     })?;
-    for warning in warnings {
-        output::warn(&warning);
-    }
 
     // Only the commands that open the data in `--dir` can find that it must be replaced.
     let about_member = |failure: Failure| failure.about_selected_member(common);

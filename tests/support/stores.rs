@@ -78,22 +78,6 @@ impl Store {
         let (server, address) = started(command, "Running on ", "pip install 'moto[server,s3]'")?;
         make(&address, "/kept", bucket_headers);
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let file = |name: &str, text: String| {
-            let path = folder.path().join(name);
-            std::fs::write(&path, text).expect("written");
-            path.to_str().expect("text").to_owned()
-        };
-        let keys = "[archive]\naws_access_key_id = key\naws_secret_access_key = never-printed\n";
-        let place = format!("[profile archive]\nregion = here\nendpoint_url = http://{address}\n");
-        let other_settings = vec![
-            ("AWS_PROFILE", "archive".into()),
-            (
-                "AWS_SHARED_CREDENTIALS_FILE",
-                file("credentials", keys.into()),
-            ),
-            ("AWS_CONFIG_FILE", file("config", place)),
-            ("AWS_ALLOW_HTTP", "true".into()),
-        ];
         let settings = vec![
             ("AWS_ACCESS_KEY_ID", "key".into()),
             ("AWS_SECRET_ACCESS_KEY", "never-printed".into()),
@@ -103,8 +87,8 @@ impl Store {
         ];
         Some(Self {
             url: "s3://kept/of/ledger",
+            other_settings: settings.clone(),
             settings,
-            other_settings,
             secret: "never-printed",
             nowhere: ("s3://other/bucket", "NoSuchBucket"),
             put_empty: Box::new(move |name| make(&address, &format!("/kept/{name}"), S3_SIGNED)),

@@ -166,10 +166,7 @@ fn lowest_block_and_event_are_named(place: &Place, dir: &str) {
     let status = place.json(&["status", "--dir", dir]);
     let api = status["members"][0]["api"].as_str().expect("an address");
     let proof_status = |sequence: u64| {
-        let client = reqwest::Client::builder()
-            .no_proxy()
-            .build()
-            .expect("a client");
+        let client = consortium_testing::http();
         let request = client.get(format!("{api}/v1/receipts?sequences={sequence}"));
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let response = runtime.block_on(async { request.send().await });

@@ -193,7 +193,9 @@ fn every_form_writes_every_key_and_tables_show_it_as_text() {
     assert_eq!(column(&listed["entries"], "key"), json!([key]));
     let by_words = submit(&place, &format!("--hex cas {key} 610a62 610a62"));
     assert_eq!(place.json(&words("list"))["entries"][0]["height"], by_words);
-    let lossy = reqwest::get(format!("{}/v1/record?key=%ff", doors(&place)[0]));
+    let lossy = consortium_testing::http()
+        .get(format!("{}/v1/record?key=%ff", doors(&place)[0]))
+        .send();
     let lossy = tokio::runtime::Runtime::new()
         .expect("a runtime")
         .block_on(lossy);

@@ -118,7 +118,7 @@ fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
     let settings = place.json(&["config", "print", "--dir", "ledger/member-0"]);
     let address = settings["listen_api"].as_str().expect("an address");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let http = reqwest::Client::builder().no_proxy().build().expect("HTTP");
+    let http = consortium_testing::http();
     let get = |path: &str| {
         let request = http.get(format!("http://{address}/v1/{path}"));
         let body = runtime.block_on(async { request.send().await?.json::<Value>().await });

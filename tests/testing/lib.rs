@@ -1,10 +1,11 @@
-//! Waiting for a condition and choosing a test's size, for the tests of all crates.
+//! Waiting for a condition, choosing a test's size and sending HTTP requests, for all tests.
 //!
 //! Many tests run at once on few cores, and a poll often starts a process. A test that polled
 //! without a pause would take the processor from the members that it waits for. This is the only
 //! test code that may sleep, so that no test relies on a fixed delay instead of a condition.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The default deadline, which is far above what a busy machine needs.
@@ -26,6 +27,24 @@ pub fn tiered<T>(quick: T, long: T) -> T {
 /// far less processor time, and four under `./test --long`, which also finds races between members.
 pub fn members() -> usize {
     tiered(1, 4)
+}
+
+/// Returns a client for plain HTTP, which uses no proxy.
+pub fn http() -> reqwest::Client {
+    http_builder().build().expect("valid settings")
+}
+
+/// Returns the settings of [`http`]. Those of reqwest panic for lack of a crypto provider.
+pub fn http_builder() -> reqwest::ClientBuilder {
+    let provider = Arc::new(consortium_tls::classical_provider());
+    let tls = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports TLS 1.2 and 1.3")
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
 }
 
 /// Reports that a test cannot run on this machine. Under `./test`, which installs everything that

@@ -3,7 +3,6 @@
 //! Companies get these files from many tools, and replace them while our programs run. All readers
 //! share this crate, so that they accept the same files and explain a rejection in the same words.
 
-pub mod obstacles;
 pub mod pem;
 pub mod protected;
 pub mod renewed;

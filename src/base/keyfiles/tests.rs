@@ -5,9 +5,8 @@ use std::process::Command;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use crate::obstacles::{Obstacle, check_server, of_error};
 use crate::pem::{PemError, certificates, certified_key};
-use crate::trust::{ServerCheck, Trust};
+use crate::trust::{ServerCheck, Trust, check_own};
 
 /// `new NAME CURVE OPTION…` creates a CA, and `server NAME CURVE CA OPTION…` a server's
 /// certificate.
@@ -58,102 +57,46 @@ impl Files {
 }
 
 #[test]
-fn the_check_of_a_server_predicts_the_verdict_of_a_client() {
-    let through = |options: &str| {
-        let middle = format!("new middle P-256 -CA ca.crt -CAkey ca.key {options}");
-        format!("{middle}; server api P-256 middle; cat middle.crt >>api.crt")
-    };
-    let pss = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
-        server api P-256 ca -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen";
-    for (script, obstacle) in [
-        ("server api P-256 ca", None),
-        ("server api P-384 ca -sha384; cat ca.crt >>api.crt", None),
-        (&through(""), None),
-        (&(through("") + "; cp middle.crt ca.crt"), None),
-        ("new api P-256 $named; cp api.crt ca.crt", None),
-        (
-            "new api P-256 $named $leaf -sha512; cp api.crt ca.crt",
-            None,
-        ),
-        (
-            "new ca P-384 -sha512; server api P-256 ca; cat ca.crt >>api.crt",
-            None,
-        ),
-        ("server api P-256 ca -sha512", Some(Obstacle::Signature)),
-        (&format!("{pss}:digest"), None),
-        (&format!("{pss}:max"), Some(Obstacle::Padding)),
-        (
-            "named='-addext subjectAltName=email:a@b'; server api P-256 ca",
-            Some(Obstacle::NoNames),
-        ),
-        ("server api P-256 ca -sha1", Some(Obstacle::Signature)),
-        (&through("-sha512"), Some(Obstacle::Signature)),
-        (
-            "new ca P-521; server api P-256 ca",
-            Some(Obstacle::IssuerKey),
-        ),
+fn a_server_is_trusted_through_its_issuers_or_by_its_own_certificate() {
+    let through = "new middle P-256 -CA ca.crt -CAkey ca.key
+        server api P-256 middle; cat middle.crt >>api.crt";
+    for (script, is_usable, is_trusted) in [
+        ("server api P-256 ca", true, true),
+        (through, true, true),
+        (&format!("{through}; cp middle.crt ca.crt"), true, true),
+        ("new api P-256 $named; cp api.crt ca.crt", true, true),
+        ("new api P-256 $named", true, false),
+        ("server api P-256 ca -sha1", true, false),
         (
             "server api P-256 ca -addext extendedKeyUsage=clientAuth",
-            Some(Obstacle::Usage),
-        ),
-        (
-            "new api P-256 -CA ca.crt -CAkey ca.key $leaf",
-            Some(Obstacle::NoNames),
-        ),
-        (
-            "new api P-256 -CA ca.crt -CAkey ca.key $named",
-            Some(Obstacle::Authority),
+            false,
+            false,
         ),
         // OpenSSL 3.2 and later create version 1 only with an option that earlier releases lack.
         (
             "old='new api P-256 -CA ca.crt -CAkey ca.key -config /dev/null'; $old -x509v1 || $old",
-            Some(Obstacle::Version),
+            false,
+            false,
         ),
     ] {
         let files = Files::new(script);
         certified_key(files.chain(), &files.read("api.key")).expect(script);
-        assert_eq!(check_server(&files.chain()).err(), obstacle, "{script}");
-        let rejection = files.verify(&files.trust()).err();
-        assert_eq!(rejection.is_some(), obstacle.is_some(), "{script}");
-        if !matches!(
-            obstacle,
-            Some(Obstacle::NoNames | Obstacle::Authority | Obstacle::Padding)
-        ) {
-            assert_eq!(rejection.as_ref().and_then(of_error), obstacle, "{script}");
-        }
+        let own = check_own(&files.chain()[0], UnixTime::now());
+        assert_eq!(own.is_ok(), is_usable, "{script}");
+        assert_eq!(files.verify(&files.trust()).is_ok(), is_trusted, "{script}");
     }
 }
 
 #[test]
-fn a_key_is_accepted_or_its_obstacle_is_named() {
-    let (java, unsupported) = ("openssl pkcs8 -topk8 -nocrypt", PemError::Unsupported);
+fn a_key_must_be_supported_and_match_its_certificate() {
     for (script, error) in [
         ("openssl ec -in api.key", None),
-        ("openssl pkey -in api.key -outform DER", None),
-        ("openssl ec -in api.key -no_public", None),
-        (&format!("openssl ec -in api.key -no_public | {java}"), None),
-        (
-            &format!("new api P-256; openssl ec -in api.key -no_public | {java}"),
-            None,
-        ),
-        ("openssl ec -in ca.key -no_public", Some(PemError::Mismatch)),
         ("cat ca.key", Some(PemError::Mismatch)),
-        (
-            "openssl pkey -in api.key -aes128 -passout pass:secret",
-            Some(PemError::NoKey),
-        ),
         (
             "openssl ec -in api.key -aes128 -passout pass:secret",
             Some(PemError::NoKey),
         ),
-        (
-            "new api P-521; cat api.key",
-            Some(unsupported(Obstacle::P521)),
-        ),
-        (
-            "new api secp256k1; cat api.key",
-            Some(unsupported(Obstacle::Key)),
-        ),
+        ("new api P-521; cat api.key", Some(PemError::Unsupported)),
     ] {
         let files = Files::new(&format!("server api P-384 ca; {script} >saved"));
         let pair = certified_key(files.chain(), &files.read("saved"));
@@ -162,46 +105,26 @@ fn a_key_is_accepted_or_its_obstacle_is_named() {
 }
 
 #[test]
-fn another_format_gets_a_command_that_converts_it() {
-    for (script, options) in [
-        (
-            "openssl pkcs12 -export -in ca.crt -inkey ca.key -passout pass:",
-            "-passin pass:",
-        ),
-        ("openssl crl2pkcs7 -nocrl -certfile ca.crt", ""),
-        ("openssl crl2pkcs7 -nocrl -certfile ca.crt -outform DER", ""),
-        ("openssl x509 -in ca.crt -trustout", ""),
-    ] {
-        let files = Files::new(&format!("{script} >FILE"));
-        let Err(PemError::Format { command, .. }) = certificates(&files.read("FILE")) else {
-            panic!("the output of `{script}` was not recognised");
-        };
-        files.run(&format!("{command} {options}"));
-        let [converted, original] = ["FILE.pem", "ca.crt"].map(|it| certificates(&files.read(it)));
-        assert_eq!(converted.unwrap(), original.unwrap());
-    }
-}
-
-#[test]
-fn files_are_read_however_they_were_saved_and_joined() {
+fn a_file_yields_all_its_certificates_or_an_error() {
     let files = Files::new("server api P-256 ca");
     let parts = ["api.crt", "ca.crt", "api.key"];
     let parts = parts.map(|name| String::from_utf8(files.read(name)).unwrap());
     let expected = certificates(parts.concat().as_bytes()).unwrap();
     assert_eq!(expected.len(), 2);
-    let marked = format!("\u{feff}{}", parts.join("\u{feff}")).replace('\n', "\r\n");
+
+    let marked = format!("\u{feff}{}", parts.concat()).replace('\n', "\r\n");
     for saved in [
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         marked.clone().into_bytes(),
-        parts.concat().replace('\n', " \n    ").into_bytes(),
-        parts.concat().replace("-\n-", "--").into_bytes(),
         [b"friendlyName: M\xfcller\n", parts.concat().as_bytes()].concat(),
     ] {
         assert_eq!(certificates(&saved).unwrap(), expected);
         certified_key(expected.clone(), &saved).unwrap();
     }
-    assert_eq!(certificates(&expected[0]).unwrap(), expected[..1]);
+
+    for joined in [parts.join("\u{feff}"), parts.concat().replace("-\n-", "--")] {
+        assert_eq!(certificates(joined.as_bytes()), Err(PemError::Misplaced));
+    }
 }
 
 #[test]

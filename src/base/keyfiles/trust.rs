@@ -22,6 +22,8 @@ use crate::renewed::Renewed;
 
 /// The conventional environment variable for the file of trusted root certificates.
 const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
+/// The conventional environment variable for a list of directories with such files.
+const ROOT_DIRS_VARIABLE: &str = "SSL_CERT_DIR";
 /// The environment variable for a file of roots that are trusted in addition.
 pub const EXTRA_ROOTS_VARIABLE: &str = "CONSORTIUM_EXTRA_ROOTS";
 /// The directories that change when Debian or Fedora updates its root certificates.
@@ -31,14 +33,6 @@ const SYSTEM_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/ca-trust/extracted/p
 /// [`extra_roots`].
 pub fn system_roots() -> Vec<CertificateDer<'static>> {
     let mut roots = rustls_native_certs::load_native_certs().certs;
-
-    // The library skips certificates after a byte order mark or in UTF-16.
-    let named =
-        std::env::var_os(ROOTS_VARIABLE).and_then(|path| pem::read_file(path.as_ref()).ok());
-    if let Some(file) = named.filter(|file| !file.is_ascii() || file.contains(&0)) {
-        roots.extend(pem::certificates(&file).unwrap_or_default());
-    }
-
     roots.extend(extra_roots().unwrap_or_default());
     roots
 }
@@ -80,7 +74,7 @@ fn parse_roots(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 /// Names the sources of the [`system_roots`].
 fn system_names() -> Vec<String> {
     let setting = |name: &str| Some(format!("{name}={}", std::env::var_os(name)?.display()));
-    let replacements = [ROOTS_VARIABLE, "SSL_CERT_DIR"]
+    let replacements = [ROOTS_VARIABLE, ROOT_DIRS_VARIABLE]
         .into_iter()
         .filter_map(setting);
     let replacements = Vec::from_iter(replacements).join(" and ");
@@ -95,14 +89,14 @@ fn system_names() -> Vec<String> {
 }
 
 /// The trusted certificates from one source.
-pub(crate) struct Anchors {
+struct Anchors {
     authorities: RootCertStore,
     /// The certificates that a server may present as its own.
     listed: Vec<CertificateDer<'static>>,
 }
 
 impl Anchors {
-    pub(crate) fn of(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
+    fn of(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
         let listed = Vec::from_iter(certificates);
         let mut authorities = RootCertStore::empty();
         let issuers = listed
@@ -117,7 +111,7 @@ impl Anchors {
     }
 
     /// Checks everything about a server's certificate except its names.
-    pub(crate) fn verify(
+    fn verify(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -138,16 +132,25 @@ impl Anchors {
         // A listed certificate needs no issuer, and may be marked as an authority, as those from
         // `openssl req -x509` are. rustls reports both only after it has checked the dates.
         match verify(&RootCertStore::empty(), &[]) {
-            Err(rustls::Error::InvalidCertificate(error))
-                if error == CertificateError::UnknownIssuer
-                    || crate::obstacles::cause(&error)
-                        == Some(&webpki::Error::CaUsedAsEndEntity) =>
+            Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Ok(()),
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
+                if other.0.downcast_ref::<webpki::Error>()
+                    == Some(&webpki::Error::CaUsedAsEndEntity) =>
             {
                 Ok(())
             }
             verified => verified,
         }
     }
+}
+
+/// Checks a server's own certificate as a client would that trusts it, except for its names.
+///
+/// # Errors
+///
+/// Returns the verdict of rustls.
+pub fn check_own(leaf: &CertificateDer<'static>, now: UnixTime) -> Result<(), rustls::Error> {
+    Anchors::of([leaf.clone()]).verify(leaf, &[], now)
 }
 
 /// Returns whether `certificate` is marked `CA:FALSE`. rustls does not check this for a trust
@@ -212,6 +215,9 @@ impl Trust {
     pub fn system() -> Self {
         let mut paths = Vec::from(SYSTEM_DIRS.map(PathBuf::from));
         paths.extend(std::env::var_os(ROOTS_VARIABLE).map(PathBuf::from));
+        if let Some(dirs) = std::env::var_os(ROOT_DIRS_VARIABLE) {
+            paths.extend(std::env::split_paths(&dirs));
+        }
         paths.extend(extra_roots_path());
         let Ok(source) = Renewed::new(paths, || Ok::<_, !>(Anchors::of(system_roots())));
         Self {

@@ -1,56 +1,73 @@
-//! Sends HTTP/1.1 requests over a [`Connector`]. Redirects are not followed.
+//! Sends requests with reqwest and our TLS settings. It follows no redirect and repeats no request.
 
 use std::error::Error;
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use hyper::body::{Body, Incoming};
-use hyper::header::PROXY_AUTHORIZATION;
-use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper::{Request, Response, Uri};
-use hyper_util::client::legacy::{self, connect::Connected, connect::Connection};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tower_service::Service;
+use reqwest::{Body, ClientBuilder, redirect, retry};
+use rustls::ClientConfig;
 
-use crate::connector::Connector;
-use crate::errors::root_cause;
-use crate::proxy::is_https;
+use crate::connector::{CONNECT_TIMEOUT, Connector, DIRECT, firewall_advice};
+use crate::errors::{cause, causes, root_cause};
+use crate::proxy::{Proxy, Proxying};
 
-/// A pool of connections for requests with bodies of type `B`.
-#[derive(Clone, Debug)]
-pub struct Client<B> {
-    pool: legacy::Client<Connector, B>,
+/// A pool of connections.
+#[derive(Clone)]
+pub struct Client {
+    pool: reqwest::Client,
+    proxying: Proxying,
+    /// An invalid proxy fails only the requests that might need it.
+    proxy: Arc<Result<Option<Proxy>, String>>,
     connector: Connector,
 }
 
 /// A request that got no response. The message omits the URL, which can have a secret.
 #[derive(Debug, thiserror::Error)]
-#[error("{} ({route})", root_cause(.inner))]
+#[error("{} ({route})", root_cause(&**.inner))]
 pub struct RequestError {
-    /// The error of the HTTP library.
-    pub inner: legacy::Error,
-    /// The result of [`Connector::describe`].
+    /// The error of the HTTP library, or the reason why it was not called.
+    pub inner: Box<dyn Error + Send + Sync>,
+    /// Whether no connection was established, so that the server has not seen the request.
+    pub is_connect: bool,
+    /// Names the proxy and the TLS settings that were used.
     pub route: String,
 }
 
-impl<B> Client<B>
-where
-    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + Unpin + 'static,
-{
-    /// Reuses a connection until it has been unused for `idle_max`.
-    pub fn new(connector: Connector, idle_max: Duration) -> Self {
-        let mut builder = legacy::Client::builder(TokioExecutor::new());
-        builder
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(idle_max);
-        if idle_max.is_zero() {
-            builder.pool_max_idle_per_host(0);
+/// Returns the options for a client that reuses a connection until it has been unused for
+/// `idle_max`. The caller may change the time limits.
+pub fn options(idle_max: Duration) -> ClientBuilder {
+    let options = ClientBuilder::new().connect_timeout(CONNECT_TIMEOUT);
+    if idle_max.is_zero() {
+        return options.pool_max_idle_per_host(0);
+    }
+    options.pool_idle_timeout(idle_max)
+}
+
+impl Client {
+    /// Creates a client with the given [`options`].
+    pub fn new(connector: Connector, proxying: Proxying, options: ClientBuilder) -> Self {
+        let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
+        let proxy = Proxy::read(proxying, variable);
+
+        let mut builder = options
+            .tls_backend_preconfigured(ClientConfig::clone(&connector.tls))
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            .no_proxy();
+        if let Ok(Some(proxy)) = &proxy {
+            builder = builder.proxy(proxy.setting.clone());
         }
 
-        let pool = builder.build(connector.clone());
-        Self { pool, connector }
+        Self {
+            pool: builder
+                .build()
+                .expect("the proxy and the TLS settings should be valid"),
+            proxying,
+            proxy: Arc::new(proxy),
+            connector,
+        }
     }
 
     /// Sends `request`.
@@ -60,99 +77,58 @@ where
     /// Fails if no response arrives.
     pub async fn request(
         &self,
-        mut request: Request<B>,
-    ) -> Result<Response<Incoming>, RequestError> {
+        request: Request<impl Into<Body>>,
+    ) -> Result<Response<Body>, RequestError> {
         let to = request.uri().clone();
-        if !is_https(&to)
-            && let Some(proxy) = self.connector.proxy(&to)
-            && let Some(login) = proxy.basic_auth()
+        if let Err(reason) = &*self.proxy
+            && self.proxying.covers(&to)
         {
-            request
-                .headers_mut()
-                .insert(PROXY_AUTHORIZATION, login.clone());
+            return Err(RequestError {
+                inner: reason.as_str().into(),
+                is_connect: true,
+                route: "nothing was sent".to_owned(),
+            });
         }
 
-        let response = self.pool.request(request).await;
-        response.map_err(|inner| RequestError {
-            route: self.connector.describe(&to, &inner),
-            inner,
-        })
+        let failed = |error| self.failed(&to, error);
+        let request = reqwest::Request::try_from(request).map_err(failed)?;
+        Ok(self.pool.execute(request).await.map_err(failed)?.into())
+    }
+
+    /// Says whether `to` is reached through a proxy, whose password is left out.
+    pub fn route(&self, to: &Uri) -> String {
+        if let Ok(Some(proxy)) = &*self.proxy
+            && self.proxying.covers(to)
+            && let Some(used) = proxy.matcher.intercept(to)
+        {
+            return format!("through the proxy {}", used.uri());
+        }
+        DIRECT.to_owned()
+    }
+
+    fn failed(&self, to: &Uri, error: reqwest::Error) -> RequestError {
+        let mut route = self.route(to) + &self.connector.tls_advice(&error);
+        if to.scheme_str() == Some("https") && error.is_connect() && got_no_response(&error) {
+            route += &firewall_advice();
+        }
+
+        RequestError {
+            is_connect: error.is_connect() || error.is_builder(),
+            inner: error.without_url().into(),
+            route,
+        }
     }
 }
 
-impl Service<Uri> for Connector {
-    type Response = Stream;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, to: Uri) -> Self::Future {
-        let connector = self.clone();
-        Box::pin(async move {
-            if !matches!(to.scheme_str(), Some("http" | "https")) {
-                return Err(io::Error::other("the scheme must be https or http"));
-            }
-
-            let socket = connector.open(&to).await?;
-            let io: Pin<Box<dyn Io>> = if is_https(&to) {
-                Box::pin(TokioIo::new(connector.secure(&to, socket).await?))
-            } else {
-                Box::pin(TokioIo::new(socket))
-            };
-            let ends_at_proxy = !is_https(&to) && connector.proxy(&to).is_some();
-            Ok(Stream { io, ends_at_proxy })
-        })
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The proxy's address may contain a password.
+        f.debug_struct("Client").finish_non_exhaustive()
     }
 }
 
-trait Io: Read + Write + Send {}
-impl<T: Read + Write + Send> Io for T {}
-
-/// A connection with or without TLS.
-pub struct Stream {
-    io: Pin<Box<dyn Io>>,
-    ends_at_proxy: bool,
-}
-
-impl Connection for Stream {
-    fn connected(&self) -> Connected {
-        Connected::new().proxy(self.ends_at_proxy)
-    }
-}
-
-type Polled<T> = Poll<io::Result<T>>;
-
-impl Read for Stream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context, buffer: ReadBufCursor) -> Polled<()> {
-        self.io.as_mut().poll_read(cx, buffer)
-    }
-}
-
-impl Write for Stream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context, bytes: &[u8]) -> Polled<usize> {
-        self.io.as_mut().poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context,
-        slices: &[IoSlice],
-    ) -> Polled<usize> {
-        self.io.as_mut().poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context) -> Polled<()> {
-        self.io.as_mut().poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context) -> Polled<()> {
-        self.io.as_mut().poll_shutdown(cx)
-    }
+fn got_no_response(error: &reqwest::Error) -> bool {
+    let closed = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
+    let mut failures = causes(error).filter_map(cause::<io::Error>);
+    error.is_timeout() || failures.any(|failure| closed.contains(&failure.kind()))
 }

@@ -5,24 +5,23 @@
 
 mod connector;
 mod errors;
-mod exemption;
 mod http;
 mod proxy;
 
+pub use reqwest::Body;
+
 pub use self::connector::Connector;
 pub use self::errors::{cause, root_cause};
-pub use self::http::{Client, RequestError};
+pub use self::http::{Client, RequestError, options};
 pub use self::proxy::Proxying;
 
-/// Checks the variables for the proxies, the roots and the key exchange, and returns a warning for
-/// each value that is ignored.
+/// Checks the variables for the roots and the key exchange.
 ///
 /// # Errors
 ///
 /// Returns a message that names the invalid variable.
-pub fn check_settings() -> Result<Vec<String>, String> {
-    let proxies = proxy::Proxies::from_environment()?;
+pub fn check_settings() -> Result<(), String> {
     consortium_keyfiles::trust::extra_roots()?;
     consortium_tls::is_hybrid()?;
-    Ok(proxies.warnings)
+    Ok(())
 }

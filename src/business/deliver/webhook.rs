@@ -18,9 +18,9 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
-use consortium_outbound::{Client, Connector, Proxying};
+use consortium_outbound::{Client, Connector, Proxying, options};
 use consortium_util::text_file;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::header::{CONTENT_TYPE, DATE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use hyper::http::uri::Authority;
 use hyper::{Request, StatusCode, Uri};
@@ -85,7 +85,7 @@ pub struct Webhook {
     secret_file: PathBuf,
     headers_file: Option<PathBuf>,
     mode: ContentMode,
-    client: Client<Full<Bytes>>,
+    client: Client,
 }
 
 impl Webhook {
@@ -123,12 +123,12 @@ impl Webhook {
             secret_file: secret_file.to_owned(),
             headers_file: headers_file.map(Path::to_owned),
             mode,
-            client: Client::new(Connector::system(Proxying::Https), IDLE_TIME_MAX),
+            client: Client::new(Connector::system(), Proxying::Https, options(IDLE_TIME_MAX)),
         })
     }
 
     /// Returns the signed request for one attempt.
-    fn request(&self, event: &Event) -> Result<Request<Full<Bytes>>, WebhookError> {
+    fn request(&self, event: &Event) -> Result<Request<Bytes>, WebhookError> {
         let (content_type, body) = match self.mode {
             ContentMode::Structured => ("application/cloudevents+json; charset=utf-8", &event.json),
             ContentMode::Binary => ("application/json", &event.data),
@@ -147,7 +147,7 @@ impl Webhook {
             .header("webhook-id", &event.message_id)
             .header("webhook-timestamp", now.as_secs())
             .header("webhook-signature", signatures)
-            .body(Full::new(body.clone()))
+            .body(body.clone())
             .expect("all headers should be ASCII");
 
         if self.mode == ContentMode::Binary {

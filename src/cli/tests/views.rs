@@ -132,7 +132,7 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
     let genesis = &served.world.genesis;
     // No other member runs, so none can confirm that this state is current.
     let url = format!("{}/v1/kv/key%201?certified=true&stale=true", served.url);
-    let http = reqwest::Client::builder().no_proxy().build();
+    let http = consortium_testing::http_builder().build();
     let response = http.expect("a client").get(url).send().await;
     let value = response.expect("an answer").json().await;
     let value: LastKnown<consortium_api::Value> = value.expect("a value");

@@ -14,8 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::{Problem, ProblemCode};
 use consortium_committee::Sizes;
-use consortium_keyfiles::obstacles;
-use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
 use crate::{AskError, ClientError};
@@ -279,25 +277,11 @@ fn quoted(message: &str, token: Option<&str>) -> String {
 }
 
 /// Returns the denial for a TLS error with the member at `base`, or `None` if a retry may succeed.
-/// `identity` is the client's own certificate.
-pub(crate) fn of_tls(
-    base: &str,
-    error: &rustls::Error,
-    identity: Option<&CertifiedKey>,
-) -> Option<Problem> {
-    let (cause, help) = if let Some(obstacle) = obstacles::of_error(error) {
-        (
-            format!("its TLS certificate {obstacle}"),
-            "ask the member's operator to replace the certificate",
-        )
-    } else if let rustls::Error::InvalidCertificate(error) = error {
+pub(crate) fn of_tls(base: &str, error: &rustls::Error) -> Option<Problem> {
+    let (cause, help) = if let rustls::Error::InvalidCertificate(error) = error {
         of_certificate(error)
     } else if let rustls::Error::AlertReceived(alert) = error {
-        let (cause, help) = of_alert(*alert)?;
-        match identity.and_then(|identity| obstacles::check_algorithms(&identity.cert).err()) {
-            Some(obstacle) => (format!("{cause}. The client certificate {obstacle}"), help),
-            None => (cause, help),
-        }
+        of_alert(*alert)?
     } else if let rustls::Error::PeerIncompatible(_) = error {
         of_alert(AlertDescription::ProtocolVersion)?
     } else if *error == InvalidMessage::InvalidContentType.into() {

@@ -11,15 +11,13 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use consortium_keyfiles::renewed::Renewed;
 use consortium_keyfiles::trust::ServerCheck;
-use consortium_outbound::{Client, Connector, Proxying, RequestError, cause, root_cause};
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
+use consortium_outbound::{
+    Body, Client, Connector, Proxying, RequestError, cause, options, root_cause,
+};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use hyper::{Method, Request, Response, StatusCode};
 use rustls::CertificateError;
-use rustls::sign::CertifiedKey;
 use url::{Host, Url};
 
 use super::credentials::Token;
@@ -28,6 +26,8 @@ use crate::{AskError, Credentials, Roots};
 
 /// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for an `https` address, where it includes the tunnel and the handshake.
+const TLS_CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long an idle connection may be reused. This is shorter than the idle timeout of the server,
 /// so that the client never reuses a connection while the server is closing it.
 const IDLE: Duration = Duration::from_secs(4);
@@ -53,8 +53,8 @@ pub(crate) struct ConnectionPool {
     headers: HeaderMap,
     /// Whether the pool is for access with the ledger's keys.
     pub(crate) is_for_keys: bool,
-    identity: Option<Arc<Renewed<CertifiedKey>>>,
-    client: Client<Full<Bytes>>,
+    has_certificate: bool,
+    client: Client,
 }
 
 impl ConnectionPool {
@@ -92,7 +92,8 @@ impl ConnectionPool {
         } else {
             None
         };
-        let client = client_of(Connector::new(roots, identity.clone(), proxying));
+        let has_certificate = identity.is_some();
+        let client = client_of(&url, Connector::new(roots, identity), proxying);
 
         Ok(Self {
             base,
@@ -104,7 +105,7 @@ impl ConnectionPool {
                 None
             },
             headers: credentials.headers.clone(),
-            identity,
+            has_certificate,
             is_for_keys: false,
             client,
         })
@@ -116,14 +117,15 @@ impl ConnectionPool {
         check: impl ServerCheck,
         token: Option<Arc<Token>>,
     ) -> Result<Self, String> {
+        let (url, base) = parse_address(address)?;
         Ok(Self {
-            base: parse_address(address)?.1,
+            base,
             password: None,
             token,
             headers: HeaderMap::new(),
-            identity: None,
+            has_certificate: false,
             is_for_keys: true,
-            client: client_of(Connector::new(check, None, Proxying::Https)),
+            client: client_of(&url, Connector::new(check, None), Proxying::Https),
         })
     }
 
@@ -138,11 +140,11 @@ impl ConnectionPool {
 
     /// Returns whether requests carry a token or a client certificate whose scopes may be narrow.
     pub(crate) fn may_be_scoped(&self) -> bool {
-        self.identity.is_some() || self.token().is_some_and(|token| !token.has_every_scope)
+        self.has_certificate || self.token().is_some_and(|token| !token.has_every_scope)
     }
 
     fn has_credentials(&self) -> bool {
-        self.identity.is_some() || self.token().and_then(Token::header).is_some()
+        self.has_certificate || self.token().and_then(Token::header).is_some()
     }
 
     pub(crate) fn token(&self) -> Option<&Token> {
@@ -157,7 +159,7 @@ impl ConnectionPool {
         path: &str,
         body: Bytes,
         bearer: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>, AskError> {
+    ) -> Result<Response<Body>, AskError> {
         let mut address = format!("{}{path}", self.base);
         let mut authorization = bearer.or(self.password.as_ref());
         for _ in 0..=REDIRECTIONS_MAX {
@@ -206,17 +208,16 @@ impl ConnectionPool {
         address: &str,
         body: Bytes,
         authorization: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>, AskError> {
+    ) -> Result<Response<Body>, AskError> {
         let mut request = Request::builder().method(method).uri(address);
         if method != Method::GET {
             request = request.header(CONTENT_TYPE, "application/octet-stream");
         }
-        let request = request.body(Full::new(body));
+        let request = request.body(body);
         let mut request = request.map_err(|error| AskError::Broken(error.to_string()))?;
 
         let headers = request.headers_mut();
         headers.extend(self.headers.clone());
-        headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
         if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
@@ -233,18 +234,17 @@ impl ConnectionPool {
     /// Converts the error of a request that got no response.
     fn failed(&self, error: &RequestError) -> AskError {
         let is_plain = self.base.starts_with("http://");
-        if is_plain && cause(&error.inner).is_some_and(hyper::Error::is_parse) {
+        if is_plain && cause(&*error.inner).is_some_and(hyper::Error::is_parse) {
             return AskError::Problem(denial::not_plain_http(&self.base));
         }
 
-        let denied = cause::<rustls::Error>(&error.inner).and_then(|tls| {
+        let denied = cause::<rustls::Error>(&*error.inner).and_then(|tls| {
             let unsigned = rustls::Error::from(CertificateError::ApplicationVerificationFailure);
             if self.is_for_keys && *tls == unsigned {
                 return Some(denial::unsigned_certificate(&self.base));
             }
 
-            let identity = self.identity.as_deref().map(Renewed::get);
-            denial::of_tls(&self.base, tls, identity.as_deref())
+            denial::of_tls(&self.base, tls)
         });
         let Some(mut denied) = denied else {
             return AskError::Broken(error.to_string());
@@ -254,9 +254,12 @@ impl ConnectionPool {
     }
 }
 
-fn client_of(mut connector: Connector) -> Client<Full<Bytes>> {
-    connector.connect_timeout = CONNECT_TIMEOUT;
-    Client::new(connector, IDLE)
+fn client_of(url: &Url, connector: Connector, proxying: Proxying) -> Client {
+    let limit = match url.scheme() {
+        "https" => TLS_CONNECT_TIMEOUT,
+        _ => CONNECT_TIMEOUT,
+    };
+    Client::new(connector, proxying, options(IDLE).connect_timeout(limit))
 }
 
 /// Returns the URL of a member and its form for messages, which has no user name, password or
@@ -346,7 +349,7 @@ pub(crate) fn broken(error: &(dyn Error + 'static)) -> AskError {
 }
 
 fn was_not_sent(error: &RequestError) -> bool {
-    cause(&error.inner).is_some_and(hyper::Error::is_canceled)
+    cause(&*error.inner).is_some_and(hyper::Error::is_canceled)
 }
 
 #[cfg(test)]

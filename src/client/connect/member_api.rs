@@ -19,9 +19,10 @@ use consortium_api::{
 use consortium_blocks::{Chance, time};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::PublicKey;
+use consortium_outbound::Body;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::Body as _;
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use hyper::{Method, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -672,7 +673,7 @@ pub(crate) fn value_path(key: &[u8], is_certified: bool) -> String {
 
 /// A response, with its status and body unless the status is 200.
 enum Reply {
-    Success(Response<Incoming>),
+    Success(Response<Body>),
     Failure(u16, Vec<u8>),
 }
 
@@ -705,7 +706,7 @@ struct AllRefused {
     transactions: Vec<Refused>,
 }
 
-async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, AskError> {
+async fn read_body(response: Response<Body>) -> Result<Vec<u8>, AskError> {
     let announced = usize::try_from(response.body().size_hint().lower()).unwrap_or(0);
     let mut body = Vec::with_capacity(announced.min(RESERVED_BYTES_MAX));
     let mut pieces = response.into_body().into_data_stream();

@@ -87,11 +87,7 @@ fn a_dropped_handshake_names_the_setting_that_shortens_it() {
 #[test]
 fn an_invalid_setting_for_connections_stops_a_command_at_its_start() {
     let place = Place::new();
-    for name in [
-        "HTTPS_PROXY",
-        "CONSORTIUM_EXTRA_ROOTS",
-        "CONSORTIUM_KEY_EXCHANGE",
-    ] {
+    for name in ["CONSORTIUM_EXTRA_ROOTS", "CONSORTIUM_KEY_EXCHANGE"] {
         let output = place.program(&["engines"]).env(name, "not valid").output();
         let output = output.expect("the program runs");
         assert_error(&err(&output), &format!("invalid_config: {name}"));
@@ -99,13 +95,26 @@ fn an_invalid_setting_for_connections_stops_a_command_at_its_start() {
 }
 
 #[test]
-fn an_invalid_exception_from_the_proxy_is_a_warning() {
+fn an_unusable_proxy_stops_only_the_requests_that_need_it() {
     let place = Place::new();
-    let variables = [("HTTPS_PROXY", "unused"), ("NO_PROXY", "10.0.0.0/33")];
-    let output = place.program(&["engines"]).envs(variables).output();
-    let output = output.expect("the program runs");
-    assert!(output.status.success());
-    assert!(String::from_utf8_lossy(&output.stderr).contains("10.0.0.0/33"));
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = server.local_addr().expect("an address");
+    let run = |words: &[&str]| {
+        let mut program = place.program(words);
+        program.envs([("HTTPS_PROXY", ""), ("https_proxy", "")]);
+        program.env("ALL_PROXY", format!("socks://me:hush@{address}"));
+        program.output().expect("the program runs")
+    };
+
+    assert!(run(&["engines"]).status.success());
+    let message = err(&run(&["status", "--api", &format!("https://{address}")]));
+    assert!(
+        message.contains("ALL_PROXY must have the form"),
+        "{message}"
+    );
+    assert!(!message.contains("hush"), "{message}");
+    server.set_nonblocking(true).expect("a socket");
+    assert!(server.accept().is_err(), "the proxy was bypassed");
 }
 
 /// Returns a command of OpenSSL 3.5 or later that allows only the hybrid group.

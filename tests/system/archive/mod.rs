@@ -382,7 +382,7 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
         let program = program.envs(settings).stderr(Stdio::piped());
         (program.spawn().expect("the program runs"), setting)
     });
-    // Nor does who follows wait for a profile that nobody made.
+    // A profile is not supported, so a job that follows does not wait for one.
     let words = [
         "archive",
         "s3://kept/ledger",
@@ -391,12 +391,14 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
         "ledger/member-0",
     ];
     let mut program = place.program(&words);
+    let endpoints = ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"];
+    program.envs(endpoints.map(|name| (name, format!("https://{service}"))));
     let refused = program.env("AWS_PROFILE", "nobody").output();
     let refused = refused.expect("the program runs");
     assert_eq!(code(&refused), 1, "{}", err(&refused));
     assert_error(
         &err(&refused),
-        "archive_unavailable: there is no profile 'nobody'",
+        "archive_unavailable: AWS_PROFILE is not supported",
     );
     for (program, setting) in running {
         let output = program.wait_with_output().expect("it ends");

@@ -138,7 +138,7 @@ impl Readers<'_> {
     }
 
     fn ask_desk(&self, path: &str) -> Value {
-        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let http = consortium_testing::http();
         let request = http.get(format!("{}{path}", self.desk_url));
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {

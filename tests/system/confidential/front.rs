@@ -41,7 +41,7 @@ impl Front {
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"));
         let listener = listener.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let client = reqwest::Client::builder().no_proxy().build();
+        let client = consortium_testing::http_builder().build();
         let shared = Arc::new(Shared {
             member: member.into(),
             client: client.expect("a client"),

@@ -80,7 +80,7 @@ impl Front {
             return Ok(response);
         }
         let passed =
-            reqwest::Client::new().request(head.method, format!("{}{}", self.member, head.uri));
+            consortium_testing::http().request(head.method, format!("{}{}", self.member, head.uri));
         let answer = passed.headers(head.headers).body(body).send().await;
         let answer = answer.map_err(axum::Error::new)?;
         let response = Response::builder().status(answer.status());

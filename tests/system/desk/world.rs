@@ -183,7 +183,7 @@ impl Desk<'_> {
     }
 
     pub(super) fn stranger(&self) -> Caller {
-        let builder = Client::builder().no_proxy();
+        let builder = consortium_testing::http_builder();
         let builder = builder.redirect(reqwest::redirect::Policy::none());
         Caller {
             http: builder.build().unwrap(),

@@ -177,7 +177,7 @@ struct Door {
 
 impl Door {
     fn of(base: String) -> Self {
-        let (runtime, client) = (runtime(), Client::new());
+        let (runtime, client) = (runtime(), consortium_testing::http());
         let document = async {
             let asked = client.get(format!("{base}/v1/openapi.json")).send().await;
             asked.expect("it answers").json().await.expect("JSON")

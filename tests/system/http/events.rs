@@ -32,7 +32,7 @@ fn subjects(place: &Place, words: &[&str]) -> Vec<Value> {
 
 /// The stream at `url` up to the end of the message with the id `last`.
 async fn stream(url: String, resume: &str, last: u64) -> String {
-    let request = reqwest::Client::new().get(url).timeout(LIMIT);
+    let request = consortium_testing::http().get(url).timeout(LIMIT);
     let sent = request.header("last-event-id", resume).send().await;
     let (mut answer, mut text) = (sent.expect("it answers"), String::new());
     while !(text.contains(&format!("id: {last}\n")) && text.ends_with("\n\n")) {

@@ -44,7 +44,7 @@ fn tls() -> TlsAcceptor {
 async fn front(member: String) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
-    let (tls, client) = (tls(), Client::new());
+    let (tls, client) = (tls(), consortium_testing::http());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (tls, client, member) = (tls.clone(), client.clone(), member.clone());

@@ -25,7 +25,7 @@ struct EventSource {
 impl EventSource {
     fn new(address: String) -> Self {
         Self {
-            client: Client::new(),
+            client: consortium_testing::http(),
             address,
             last: String::new(),
             retry: Duration::from_millis(100),

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use consortium_keyfiles::obstacles::{self, Obstacle};
 use consortium_keyfiles::pem::{self, PemError};
+use consortium_keyfiles::trust;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -60,7 +60,7 @@ pub enum TlsError {
         /// The parser's error.
         reason: String,
     },
-    /// The key is of a kind, or in a format, that is not supported.
+    /// The key is of a kind that is not supported.
     #[error("{reason}")]
     UnsupportedKey {
         /// The obstacle.
@@ -88,7 +88,7 @@ pub struct CertificateInfo {
     /// The common name of its subject, in lower case.
     common_name: Option<String>,
     /// The reason why clients would reject it from a server.
-    obstacle: Option<Obstacle>,
+    obstacle: Option<String>,
 }
 
 impl CertificateInfo {
@@ -126,6 +126,21 @@ impl CertificateInfo {
         })
     }
 
+    /// Returns the reason why clients would reject `der` while it is valid, if there is one.
+    fn find_obstacle(&self, der: &CertificateDer<'static>) -> Option<String> {
+        if self.names.is_empty() && self.addresses.is_empty() {
+            let reason = "has no subjectAltName with a host, and clients ignore its common name";
+            return Some(reason.into());
+        }
+
+        let start = self
+            .starts
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
+        let error = trust::check_own(der, UnixTime::since_unix_epoch(start)).err()?;
+        Some(format!("would be rejected by clients ({error})"))
+    }
+
     /// Returns the time from which the certificate is due for renewal.
     pub fn renewal_time(&self) -> SystemTime {
         super::expiry::renewal_time(Some(self.starts), self.expires)
@@ -140,7 +155,7 @@ impl CertificateInfo {
         self.check_time()?;
         match &self.obstacle {
             Some(obstacle) => Err(TlsError::Rejected {
-                reason: obstacle.to_string(),
+                reason: obstacle.clone(),
             }),
             None => Ok(()),
         }
@@ -226,10 +241,9 @@ impl Tls {
     pub fn from_pem(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<Self, TlsError> {
         let malformed = |reason| TlsError::Certificate { reason };
         let chain = certificates(chain).map_err(malformed)?;
-        let info = CertificateInfo {
-            obstacle: obstacles::check_server(&chain).err(),
-            ..CertificateInfo::parse(&chain[0]).map_err(|why| malformed(why.to_string()))?
-        };
+        let info = CertificateInfo::parse(&chain[0]);
+        let mut info = info.map_err(|why| malformed(why.to_string()))?;
+        info.obstacle = info.find_obstacle(&chain[0]);
         let leaf = chain[0].to_vec();
 
         let identity = pem::certified_key(chain, key).map_err(|error| {

@@ -61,7 +61,7 @@ async fn an_unknown_application_needs_the_scope_read_for_results_events_and_proo
     let (limited, full) = ("read:a,submit", "read,submit");
     let (address, _, host) = guarded(&[limited, full]).await;
     let base = format!("http://{address}");
-    let client = reqwest::Client::new();
+    let client = consortium_testing::http();
     for (path, code) in [
         ("/v1/transactions", "forbidden"),
         ("/v1/events", "forbidden"),

@@ -752,7 +752,7 @@ impl Running {
         Self {
             host,
             address,
-            client: reqwest::Client::new(),
+            client: consortium_testing::http(),
             stop,
             task,
         }

@@ -60,7 +60,7 @@ async fn get(client: &reqwest::Client, url: String) -> reqwest::Response {
 #[tokio::test]
 async fn a_starting_member_reports_its_progress_and_rejects_other_requests() {
     let (base, _switch) = starting_server().await;
-    let client = reqwest::Client::new();
+    let client = consortium_testing::http();
     let (status, body) = json(get(&client, format!("{base}/v1/status")).await).await;
     let starting: Starting = serde_json::from_value(body).expect("it reads back");
     assert_eq!((status, starting), (200, Waiting.starting()));
@@ -109,7 +109,7 @@ async fn a_starting_member_reports_its_progress_and_rejects_other_requests() {
 #[tokio::test]
 async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
     let (base, switch) = starting_server().await;
-    let client = reqwest::Client::new();
+    let client = consortium_testing::http();
     let ask = async || {
         let request = client.get(format!("{base}/v1/events"));
         let request = request.header("accept", "text/event-stream");
@@ -131,7 +131,7 @@ async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
 #[tokio::test]
 async fn a_connection_opened_during_startup_reaches_the_running_member() {
     let (base, switch) = starting_server().await;
-    let client = reqwest::Client::new();
+    let client = consortium_testing::http();
     let refused = get(&client, format!("{base}/v1/kv/a")).await;
     problem(refused, 503, "bootstrapping").await;
     let host = Fake::new(Script::default());
@@ -160,7 +160,7 @@ fn a_start_is_as_the_document_describes() {
 #[tokio::test]
 async fn a_foreign_page_is_rejected_on_every_route_before_and_after_the_start() {
     let (base, switch) = starting_server().await;
-    let (client, host) = (reqwest::Client::new(), Fake::new(Script::default()));
+    let (client, host) = (consortium_testing::http(), Fake::new(Script::default()));
     for is_running in [false, true] {
         if is_running {
             switch.open(host.clone());

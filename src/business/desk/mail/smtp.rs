@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consortium_outbound::{Connector, Proxying, root_cause};
+use consortium_outbound::{Connector, root_cause};
 use consortium_util::text_file;
 use hyper::Uri;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
@@ -54,7 +54,7 @@ impl<'a> Server<'a> {
         Self {
             config,
             address: address.expect("the settings have been checked"),
-            connector: Connector::system(Proxying::Never),
+            connector: Connector::system(),
         }
     }
 
@@ -66,7 +66,7 @@ impl<'a> Server<'a> {
             Err(_) => "no response, so check the port and `tls`".into(),
         };
         let server = &self.address;
-        let route = self.connector.describe(server, &*error);
+        let route = self.connector.describe(&*error);
         Err(format!("{server}: {} ({route})", root_cause(&*error)))
     }
 

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use consortium_keyfiles::obstacles;
 use postgres_protocol::message::frontend;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -106,9 +105,12 @@ impl Link {
         let stream = match connector.connect(name, socket).await {
             Ok(stream) => stream,
             Err(why) if why.kind() == io::ErrorKind::InvalidData => {
-                let cause = why.get_ref().and_then(|cause| cause.downcast_ref());
                 return Ok(Err(
-                    cause.map_or_else(|| why.to_string(), obstacles::describe)
+                    match why.get_ref().and_then(|cause| cause.downcast_ref()) {
+                        // Our own checks report this way, and rustls would call it unexpected.
+                        Some(rustls::Error::General(reason)) => reason.clone(),
+                        Some(_) | None => why.to_string(),
+                    },
                 ));
             }
             Err(why) => return Err(why.into()),

@@ -230,7 +230,10 @@ async fn a_program_that_runs_a_member_is_told_to_start_it_again() {
         tell.send(api).expect("it is awaited")
     }));
     let server = told.await.expect("it starts");
-    let events = reqwest::get(format!("http://{server}/v1/events?from=0")).await;
+    let events = consortium_testing::http()
+        .get(format!("http://{server}/v1/events?from=0"))
+        .send()
+        .await;
     let events = events.expect("it answers").text().await;
     assert!(!events.expect("text").contains("id: 0"), "it is not found");
     let ended = tokio::time::timeout(PATIENCE, running).await;

@@ -68,7 +68,7 @@ async fn read_on_every_route(handle: Handle) {
     let shutdown = async { _ = stopped.await };
     let server = tokio::spawn(api::serve(listener, Arc::new(handle.clone()), shutdown));
     let response = consortium_testing::until_async("a response other than busy", async || {
-        let request = reqwest::Client::new().post(format!("http://{address}/v1/transactions"));
+        let request = consortium_testing::http().post(format!("http://{address}/v1/transactions"));
         let request = request.header("content-type", "application/octet-stream");
         let response = request.body(codec::encode(&group(&handle))).send().await;
         let response = response.expect("a response");

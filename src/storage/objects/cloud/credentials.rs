@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct ExplainedProvider<C> {
     pub(super) inner: Arc<dyn CredentialProvider<Credential = C>>,
     /// A description of the settings that can provide credentials.
-    pub(super) places: String,
+    pub(super) places: &'static str,
 }
 
 impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for ExplainedProvider<C> {
@@ -42,7 +42,7 @@ impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for ExplainedProvider<
             // Retry later, because the service may still be starting after a boot.
             let refusal = StoreRefusal {
                 retry: Retry::Later,
-                ..StoreRefusal::no_credentials(&what, &self.places)
+                ..StoreRefusal::no_credentials(&what, self.places)
             };
             Err(Error::Generic {
                 store: "credentials",

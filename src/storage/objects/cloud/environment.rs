@@ -2,7 +2,6 @@
 //! unset.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::str::FromStr;
 
 /// The environment variables that have a non-empty value.
@@ -50,14 +49,6 @@ impl Environment {
             };
             Some((key, name.as_str(), value))
         })
-    }
-
-    /// Expands a leading `~/` in `path`.
-    pub(super) fn path(&self, path: &str) -> PathBuf {
-        match (path.strip_prefix("~/"), std::env::home_dir()) {
-            (Some(rest), Some(home)) => home.join(rest),
-            _ => path.into(),
-        }
     }
 }
 

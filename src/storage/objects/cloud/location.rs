@@ -128,7 +128,6 @@ mod tests {
     /// Opening a store sends no request, so nothing is contacted here.
     fn location(address: &str, settings: &str) -> String {
         let credentials = "AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret \
-            AWS_CONFIG_FILE=/nowhere AWS_SHARED_CREDENTIALS_FILE=/nowhere \
             AZURE_STORAGE_ACCOUNT_KEY=c2VjcmV0";
         let variables = credentials.split(' ').chain(settings.split(' '));
         let variables = variables.filter_map(|variable| variable.split_once('='));

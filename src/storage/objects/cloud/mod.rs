@@ -6,7 +6,6 @@
 mod credentials;
 mod environment;
 mod location;
-mod profile;
 mod providers;
 mod refusal;
 mod signing;

@@ -6,9 +6,11 @@
 //! `docs/operate/archive.md`.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consortium_util::text_file;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3, AwsCredentialProvider};
 use object_store::azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -17,7 +19,6 @@ use object_store::{ClientConfigKey, Error, ObjectStore, RetryConfig};
 use super::credentials::ExplainedProvider;
 use super::environment::Environment;
 use super::location;
-use super::profile::Profile;
 use super::refusal::StoreRefusal;
 use super::signing::Signing;
 use super::transport::{Peer, Transport};
@@ -30,6 +31,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default S3 region.
 const REGION: &str = "us-east-1";
 
+const AWS_SOURCES: &str = "AWS_ACCESS_KEY_ID with AWS_SECRET_ACCESS_KEY, as printed by \
+    'aws configure export-credentials --format env'; AWS_WEB_IDENTITY_TOKEN_FILE with \
+    AWS_ROLE_ARN; AWS_CONTAINER_CREDENTIALS_RELATIVE_URI, or AWS_CONTAINER_CREDENTIALS_FULL_URI \
+    with AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE; the role of this machine";
 const AZURE_SOURCES: &str = "AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_SAS_TOKEN; \
     AZURE_CLIENT_ID and AZURE_TENANT_ID with AZURE_CLIENT_SECRET or AZURE_FEDERATED_TOKEN_FILE; \
     AZURE_USE_AZURE_CLI=true; the identity of this machine";
@@ -69,8 +74,7 @@ fn config_error(refusal: StoreRefusal) -> Error {
 
 fn s3(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let permission = "AWS_ALLOW_HTTP";
-    let profile = Profile::read(environment);
-    let ignores_endpoints = profile.ignores_endpoints(environment);
+    let ignores_endpoints = environment.is_on("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS");
 
     let mut builder = AmazonS3Builder::new().with_url(address).with_retry(retry());
     if let Some(endpoint) = environment.get("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
@@ -81,10 +85,8 @@ fn s3(address: &str, environment: &Environment) -> Result<Cloud, Error> {
             builder = builder.with_config(key, value);
         }
     }
-    for (key, value) in profile.region_and_endpoint(environment) {
-        builder = builder.with_config(key, value);
-    }
-    builder = with_credentials(builder, &profile, environment).map_err(config_error)?;
+    check_profile(&builder, environment).map_err(config_error)?;
+    check_credentials(&builder, environment).map_err(config_error)?;
 
     let region = builder.get_config_value(&S3::Region);
     let region = region.unwrap_or_else(|| REGION.into());
@@ -97,7 +99,7 @@ fn s3(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let credentials_client = builder.clone().with_http_connector(transport).build()?;
     let credentials: AwsCredentialProvider = Arc::new(ExplainedProvider {
         inner: Arc::clone(credentials_client.credentials()),
-        places: places(&profile),
+        places: AWS_SOURCES,
     });
 
     let peer = if is_on(&builder, S3::S3Express) {
@@ -114,46 +116,58 @@ fn s3(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     })
 }
 
-/// Adds the credentials from the AWS profile, unless the environment provides some.
-fn with_credentials(
-    mut builder: AmazonS3Builder,
-    profile: &Profile,
-    environment: &Environment,
-) -> Result<AmazonS3Builder, StoreRefusal> {
-    let keys = [S3::AccessKeyId, S3::SecretAccessKey];
-    let has_any = |builder: &AmazonS3Builder| {
-        is_on(builder, S3::SkipSignature)
-            || is_any_set(builder, &keys)
-            || is_any_set(builder, &[S3::WebIdentityTokenFile])
-    };
-    if has_any(&builder) {
-        return Ok(builder);
-    }
-
-    // If no profile was requested, an unusable default profile must not prevent the use of the
-    // instance role.
-    let is_named = environment.get("AWS_PROFILE").is_some();
-    let found = match profile.credentials() {
-        Err(_) if !is_named => Vec::new(),
-        found => found?,
-    };
-    for (key, value) in found {
-        builder = builder.with_config(key, value);
-    }
-
-    let containers = [
-        S3::ContainerCredentialsRelativeUri,
-        S3::ContainerCredentialsFullUri,
-    ];
-    let needs_instance_role = !has_any(&builder) && !is_any_set(&builder, &containers);
-    if needs_instance_role && environment.is_on("AWS_EC2_METADATA_DISABLED") {
-        return Err(StoreRefusal::no_credentials(
-            "AWS_EC2_METADATA_DISABLED is set",
-            &places(profile),
+/// Refuses settings that rely on an AWS profile. `object_store` reads none, so it would act as
+/// another account, or send the archive to Amazon instead of the company's own server.
+fn check_profile(builder: &AmazonS3Builder, environment: &Environment) -> Result<(), StoreRefusal> {
+    if environment.get("AWS_PROFILE").is_some() {
+        let next = "export the profile's keys with 'aws configure export-credentials --format \
+                    env', set AWS_REGION and any AWS_ENDPOINT_URL, and unset AWS_PROFILE";
+        return Err(StoreRefusal::permanent(
+            "AWS_PROFILE is not supported",
+            next,
         ));
     }
 
-    Ok(builder)
+    let path = match environment.get("AWS_CONFIG_FILE") {
+        Some(path) => PathBuf::from(path),
+        None => std::env::home_dir().unwrap_or_default().join(".aws/config"),
+    };
+    if !is_any_set(builder, &[S3::Endpoint, S3::S3Endpoint])
+        && text_file::read(&path, text_file::BYTES_MAX)
+            .is_ok_and(|text| text.contains("endpoint_url"))
+    {
+        let what = format!("the endpoint_url in {} is not supported", path.display());
+        let next = "set AWS_ENDPOINT_URL, or AWS_CONFIG_FILE=/dev/null if the bucket is at Amazon";
+        return Err(StoreRefusal::permanent(what, next));
+    }
+    Ok(())
+}
+
+/// Keeps `object_store` from asking the instance's metadata service if that is forbidden.
+fn check_credentials(
+    builder: &AmazonS3Builder,
+    environment: &Environment,
+) -> Result<(), StoreRefusal> {
+    let is_set = |key: &S3| builder.get_config_value(key).is_some();
+    let sources: [&[S3]; 4] = [
+        &[S3::AccessKeyId],
+        &[S3::WebIdentityTokenFile, S3::RoleArn],
+        &[S3::ContainerCredentialsRelativeUri],
+        &[
+            S3::ContainerCredentialsFullUri,
+            S3::ContainerAuthorizationTokenFile,
+        ],
+    ];
+    let has_source = sources.iter().any(|keys| keys.iter().all(is_set));
+
+    if !has_source
+        && !is_on(builder, S3::SkipSignature)
+        && environment.is_on("AWS_EC2_METADATA_DISABLED")
+    {
+        let why = "AWS_EC2_METADATA_DISABLED is set";
+        return Err(StoreRefusal::no_credentials(why, AWS_SOURCES));
+    }
+    Ok(())
 }
 
 fn is_any_set(builder: &AmazonS3Builder, keys: &[S3]) -> bool {
@@ -163,16 +177,6 @@ fn is_any_set(builder: &AmazonS3Builder, keys: &[S3]) -> bool {
 
 fn is_on(builder: &AmazonS3Builder, key: S3) -> bool {
     builder.get_config_value(&key).as_deref() == Some("true")
-}
-
-fn places(profile: &Profile) -> String {
-    format!(
-        "AWS_ACCESS_KEY_ID with AWS_SECRET_ACCESS_KEY; AWS_WEB_IDENTITY_TOKEN_FILE with \
-         AWS_ROLE_ARN; the profile {}; AWS_CONTAINER_CREDENTIALS_RELATIVE_URI, or \
-         AWS_CONTAINER_CREDENTIALS_FULL_URI with AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE; the role \
-         of this machine",
-        profile.describe_search()
-    )
 }
 
 fn azure(address: &str, environment: &Environment) -> Result<Cloud, Error> {
@@ -214,7 +218,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let credentials_client = builder.clone().with_http_connector(transport).build()?;
     let credentials = ExplainedProvider {
         inner: Arc::clone(credentials_client.credentials()),
-        places: AZURE_SOURCES.into(),
+        places: AZURE_SOURCES,
     };
 
     let builder = builder.with_credentials(Arc::new(credentials));
@@ -278,7 +282,7 @@ fn google(address: &str, environment: &Environment) -> Result<Cloud, Error> {
     let credentials_client = builder.clone().with_http_connector(transport).build()?;
     let credentials = ExplainedProvider {
         inner: Arc::clone(credentials_client.credentials()),
-        places: GOOGLE_SOURCES.into(),
+        places: GOOGLE_SOURCES,
     };
 
     let builder = builder.with_credentials(Arc::new(credentials));

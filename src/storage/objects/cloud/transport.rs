@@ -1,39 +1,36 @@
 //! The HTTP client for cloud stores.
 //!
-//! `object_store` builds the requests and retries them. This layer enforces timeouts, rejects plain
-//! HTTP unless it is allowed, and turns error responses into a [`StoreRefusal`] with advice. If the
-//! response to a conditional write is lost, this layer asks `object_store` to retry. If the first
-//! attempt did succeed, the retry will report a conflict. This layer therefore also flags the
-//! request, so that the caller can read the object back and learn the real outcome.
+//! `object_store` builds the requests and retries them. This layer rejects plain HTTP unless it is
+//! allowed, and turns error responses into a [`StoreRefusal`] with advice. If the response to a
+//! conditional write is lost, this layer asks `object_store` to retry. If the first attempt did
+//! succeed, the retry will report a conflict. This layer therefore also flags the request, so that
+//! the caller can read the object back and learn the real outcome.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consortium_keyfiles::obstacles;
 use consortium_keyfiles::trust::EXTRA_ROOTS_VARIABLE;
-use consortium_outbound::{Client, Connector, Proxying, RequestError, cause};
-use futures_util::stream;
-use http_body_util::{BodyExt, Limited, StreamBody};
+use consortium_outbound::{Body, Client, Connector, Proxying, RequestError, cause};
+use http_body_util::{BodyExt, Limited};
 use hyper::StatusCode;
-use hyper::body::Incoming;
 use hyper::header::RETRY_AFTER;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
 use rustls::CertificateError;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::refusal::{Retry, StoreRefusal};
 use super::signing::Signing;
 
 /// How long an idle connection may be reused.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(90);
-/// The time limit for the response to a request without a body, and for each further chunk of any
-/// response.
+/// The time limit for the response to a request without a body, and for each further chunk of
+/// it. If a body stalls, `object_store` requests the remainder.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for an upload, up to the start of its response.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -72,11 +69,12 @@ pub(super) struct Transport {
 
 #[derive(Debug)]
 struct Service {
-    client: Client<HttpRequestBody>,
+    reader: Client,
+    /// The client for requests with a body, whose time limit must cover the upload.
+    writer: Client,
     is_plain_allowed: bool,
     permission: &'static str,
     peer: Peer,
-    answer_timeout: Duration,
 }
 
 impl Unanswered {
@@ -102,12 +100,18 @@ impl Transport {
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let connector = Connector::system();
+        let client = |limit| {
+            let options = consortium_outbound::options(IDLE_TIME_MAX).read_timeout(limit);
+            Client::new(connector.clone(), Proxying::Https, options)
+        };
+
         Ok(HttpClient::new(Service {
-            client: Client::new(Connector::system(Proxying::Https), IDLE_TIME_MAX),
+            reader: client(self.answer_timeout),
+            writer: client(UPLOAD_TIMEOUT),
             is_plain_allowed: allowed.as_deref() == Some("true"),
             permission: self.permission,
             peer: self.peer.clone(),
-            answer_timeout: self.answer_timeout,
         }))
     }
 }
@@ -153,16 +157,13 @@ impl Service {
         }
 
         let unanswered = request.extensions().get::<Unanswered>().cloned();
-        let limit = match request.body().content_length() {
-            0 => self.answer_timeout,
-            _ => UPLOAD_TIMEOUT,
+        let client = match request.body().content_length() {
+            0 => &self.reader,
+            _ => &self.writer,
         };
-        let answered = match timeout(limit, self.client.request(request)).await {
-            Ok(answered) => answered.map_err(|error| self.classify_error(error)),
-            Err(late) => Err(HttpError::new(HttpErrorKind::Timeout, late)),
-        };
+        let answered = client.request(request.map(Body::wrap)).await;
+        let answered = answered.map_err(|error| self.classify_error(error));
 
-        let lost = [HttpErrorKind::Interrupted, HttpErrorKind::Timeout];
         let (mut head, body) = match (answered, unanswered) {
             (Ok(answer), unanswered) => {
                 if answer.status().is_server_error()
@@ -172,7 +173,7 @@ impl Service {
                 }
                 answer.into_parts()
             }
-            (Err(error), Some(unanswered)) if lost.contains(&error.kind()) => {
+            (Err(error), Some(unanswered)) if error.kind() == HttpErrorKind::Interrupted => {
                 unanswered.set();
                 // This error kind makes `object_store` retry. That is safe because a conditional
                 // write takes effect at most once.
@@ -181,7 +182,8 @@ impl Service {
             (Err(error), _) => return Err(error),
         };
 
-        let body = with_idle_timeout(body, self.answer_timeout);
+        let broken = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+        let body = HttpResponseBody::new(body.map_err(broken));
         let translates_errors = !matches!(self.peer, Peer::Credentials);
         if head.status.is_success() || !translates_errors {
             return Ok(HttpResponse::from_parts(head, body));
@@ -216,8 +218,8 @@ impl Service {
 
     /// Classifies a connection error, which determines whether the request is retried.
     fn classify_error(&self, error: RequestError) -> HttpError {
-        let Some(tls) = cause::<rustls::Error>(&error.inner) else {
-            let kind = if error.inner.is_connect() {
+        let Some(tls) = cause::<rustls::Error>(&*error.inner) else {
+            let kind = if error.is_connect {
                 HttpErrorKind::Connect
             } else {
                 HttpErrorKind::Interrupted
@@ -237,7 +239,7 @@ impl Service {
                 self.permission
             )
         };
-        let what = format!("TLS: {} ({})", obstacles::describe(tls), error.route);
+        let what = format!("TLS: {error}");
         let mut refusal = StoreRefusal::permanent(what, next);
 
         // The clock may not have been set yet after a boot.
@@ -253,19 +255,6 @@ impl Service {
 
         refused(refusal)
     }
-}
-
-/// Wraps a response body so that it fails if no data arrives for `limit`. `object_store` then
-/// requests the remainder.
-fn with_idle_timeout(body: Incoming, limit: Duration) -> HttpResponseBody {
-    let frames = stream::try_unfold(body, move |mut body| async move {
-        let frame = timeout(limit, body.frame()).await;
-        let frame = frame.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?;
-        let broken = |error| HttpError::new(HttpErrorKind::Interrupted, error);
-        let frame = frame.transpose().map_err(broken)?;
-        Ok(frame.map(|frame| (frame, body)))
-    });
-    HttpResponseBody::new(StreamBody::new(frames))
 }
 
 fn refused(refusal: StoreRefusal) -> HttpError {

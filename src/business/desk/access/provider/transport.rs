@@ -5,10 +5,9 @@ use std::io;
 use std::iter::successors;
 use std::time::Duration;
 
-use bytes::Bytes;
-use consortium_outbound::{Client, Connector, Proxying};
+use consortium_outbound::{Client, Connector, Proxying, options};
 use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
 use tokio::time::timeout;
 use url::Url;
@@ -18,13 +17,14 @@ use crate::config::is_protected;
 pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-pub(super) struct Transport(Client<Full<Bytes>>);
+pub(super) struct Transport(Client);
 
 impl Transport {
     pub(super) fn new() -> Self {
         Self(Client::new(
-            Connector::system(Proxying::Https),
-            Duration::ZERO,
+            Connector::system(),
+            Proxying::Https,
+            options(Duration::ZERO),
         ))
     }
 
@@ -35,7 +35,7 @@ impl Transport {
         }
 
         let exchange = async {
-            let response = self.0.request(request.map(Full::from)).await;
+            let response = self.0.request(request).await;
             let response = response.map_err(io::Error::other)?;
             let (head, body) = response.into_parts();
             let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;

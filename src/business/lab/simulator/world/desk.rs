@@ -50,8 +50,7 @@ impl Desk {
             url: fs::read_to_string(address)?.trim().into(),
             approver_token: token(ledger, company, "approver", "--write * --approve *").await?,
             clerk_token: token(ledger, company, "clerk", "--write *").await?,
-            http: Client::builder()
-                .no_proxy()
+            http: consortium_testing::http_builder()
                 .timeout(START_TIME_MAX)
                 .build()?,
         })

@@ -301,7 +301,7 @@ impl World {
                     .await?,
             ),
             Read::Member { path } => {
-                let http = reqwest::Client::builder().no_proxy().build()?;
+                let http = consortium_testing::http();
                 let url = format!("{}{path}", self.ledger.urls[company as usize]);
                 let response = http.get(url).send().await?;
                 answer_of_request(response.status().as_u16(), response.text().await?)

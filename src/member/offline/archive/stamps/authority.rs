@@ -12,9 +12,9 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use consortium_outbound::{Client, Connector, Proxying};
+use consortium_outbound::{Client, Connector, Proxying, options};
 use consortium_timestamps::{RESPONSE_BYTES_MAX, Request, Roots, Token, TokenError, Trusted};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use percent_encoding::percent_decode_str;
@@ -93,22 +93,37 @@ impl Authority {
         Ok(token)
     }
 
+    /// A proxy can read plain HTTP, so it gets no request with a password.
+    fn proxying(&self) -> Proxying {
+        let is_local = matches!(self.uri.host(), Some("localhost" | "127.0.0.1" | "[::1]"));
+        if self.uri.scheme_str() == Some("https") {
+            Proxying::Https
+        } else if is_local || self.authorization.is_some() {
+            Proxying::Never
+        } else {
+            Proxying::Http
+        }
+    }
+
     async fn post(&self, body: Vec<u8>) -> Result<Bytes, StampError> {
-        let connector = Connector::system(Proxying::All);
-        let client = Client::new(connector.clone(), Duration::ZERO);
+        let client = Client::new(
+            Connector::system(),
+            self.proxying(),
+            options(Duration::ZERO),
+        );
 
         let mut request =
             hyper::Request::post(&self.uri).header(CONTENT_TYPE, "application/timestamp-query");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let request = request.body(Full::new(Bytes::from(body))).map_err(failed)?;
+        let request = request.body(body).map_err(failed)?;
 
         let response = client.request(request).await.map_err(failed)?;
         if !response.status().is_success() {
             return Err(StampError::Status {
                 status: response.status(),
-                route: connector.route(&self.uri),
+                route: client.route(&self.uri),
                 retry_after: retry_after(response.headers()),
             });
         }

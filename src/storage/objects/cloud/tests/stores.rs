@@ -104,8 +104,6 @@ fn s3_settings(server: &Server, more: &[(&str, &str)]) -> Environment {
         ("AWS_SECRET_ACCESS_KEY", "word"),
         ("AWS_ENDPOINT_URL", &endpoint),
         ("AWS_ALLOW_HTTP", "true"),
-        ("AWS_SHARED_CREDENTIALS_FILE", "/nowhere/credentials"),
-        ("AWS_CONFIG_FILE", "/nowhere/config"),
     ];
     let settings = settings.iter().chain(more);
     let settings = settings.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -365,13 +363,28 @@ fn where_no_service_gives_credentials_the_settings_are_named() {
             Some(ObjectsError::Failed { what, .. }) => what,
             other => panic!("{other:?}"),
         };
-        for words in [
-            "no credentials were found",
-            "AWS_ACCESS_KEY_ID",
-            "'default' in /nowhere/credentials",
-        ] {
+        for words in ["no credentials were found", "AWS_ACCESS_KEY_ID"] {
             assert!(told.contains(words), "{told}");
         }
+    }
+}
+
+#[test]
+fn settings_that_rely_on_a_profile_are_refused() {
+    let server = Server::start(|_| Reply::Closes);
+    let config = tempfile::NamedTempFile::new().expect("a file");
+    let text = format!("[default]\nendpoint_url = http://{}", server.address);
+    std::fs::write(&config, text).expect("it is writable");
+    let config = ("AWS_CONFIG_FILE", config.path().to_str().expect("text"));
+
+    // Opening a store sends no request.
+    s3(&server, &[config]).expect("the environment has an endpoint");
+    for more in [("AWS_PROFILE", "archive"), ("AWS_ENDPOINT_URL", "")] {
+        let opened = s3(&server, &[config, more]);
+        assert!(
+            matches!(opened, Err(ObjectsError::Refused { .. })),
+            "{more:?}"
+        );
     }
 }
 
