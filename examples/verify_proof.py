@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Verifies a proof file against a genesis document, using only Python's standard library.
+"""Verifies a proof file against a genesis document.
 
+    pip install blake3 cryptography
     python3 verify_proof.py genesis.json paid.proof
 
 If the proof is valid, this prints what it proves and exits with 0, or with 1 if it proves that a

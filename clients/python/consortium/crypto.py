@@ -1,99 +1,38 @@
 """BLAKE3 digests, and Ed25519 signature verification by the rules of ZIP-215.
 
-The packages `blake3` and `cryptography` do the work if they are installed. Otherwise slower code in
-this file does, so that an auditor needs only the standard library to verify a proof. That code
-handles only public values, so it does not need to run in constant time.
+`cryptography` has stricter rules, so the arithmetic in this file checks the signatures that it
+rejects. That code handles only public values, so it does not need to run in constant time.
 """
 
 import hashlib
-import struct
 from functools import lru_cache
-from importlib.util import find_spec
 from typing import cast
 
-HAS_LIBRARIES = all(find_spec(name) for name in ("blake3", "cryptography"))
-if HAS_LIBRARIES:
-    from blake3 import blake3
-    from cryptography.exceptions import InvalidSignature
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from blake3 import blake3
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 
 def digest(domain: str, data: bytes) -> bytes:
     """Returns the digest of `data`. `domain` keeps digests of different kinds of data apart."""
-    context = f"consortium 1 {domain}"
-    if HAS_LIBRARIES:
-        return blake3(data, derive_key_context=context).digest()
-    return derive(context, data)
+    return blake3(data, derive_key_context=f"consortium 1 {domain}").digest()
 
 
 def plain_digest(data: bytes) -> bytes:
     """Returns the BLAKE3 hash without a domain, which covers the pieces of a large row."""
-    if HAS_LIBRARIES:
-        return blake3(data).digest()
-    return struct.pack("<8I", *tree(IV, data, 0, ROOT))
+    return blake3(data).digest()
 
 
 # Responses from the same block carry the same certificate.
 @lru_cache(maxsize=1024)
 def is_signed(key: bytes, signature: bytes, statement: bytes) -> bool:
     """Returns whether members would accept this signature."""
-    if HAS_LIBRARIES:
-        try:
-            Ed25519PublicKey.from_public_bytes(key).verify(signature, statement)
-            return True
-        except InvalidSignature:
-            # OpenSSL rejects some signatures that ZIP-215 accepts. Without the second check, a
-            # faulty member could use one to make a valid certificate fail here.
-            pass
-    return is_signed_by_zip215(key, signature, statement)
-
-
-# --- BLAKE3, key derivation mode ---
-
-IV = [0x6A09E667, 0xBB67AE85, 0x3C6EF372, 0xA54FF53A]
-IV += [0x510E527F, 0x9B05688C, 0x1F83D9AB, 0x5BE0CD19]
-ORDER = [2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8]
-MIXES = [(0, 4, 8, 12), (1, 5, 9, 13), (2, 6, 10, 14), (3, 7, 11, 15)]
-MIXES += [(0, 5, 10, 15), (1, 6, 11, 12), (2, 7, 8, 13), (3, 4, 9, 14)]
-START, END, PARENT, ROOT, CONTEXT, MATERIAL = 1, 2, 4, 8, 32, 64
-
-
-def compress(key: list[int], block: bytes, counter: int, flags: int) -> list[int]:
-    words = list(struct.unpack("<16I", block.ljust(64, b"\0")))
-    s = [*key, *IV[:4], counter & 0xFFFFFFFF, counter >> 32, len(block), flags]
-    for _ in range(7):
-        for i, (a, b, c, d) in enumerate(MIXES):
-            for word, left, right in ((words[2 * i], 16, 12), (words[2 * i + 1], 8, 7)):
-                s[a] = (s[a] + s[b] + word) & 0xFFFFFFFF
-                s[d] = ((s[d] ^ s[a]) >> left | (s[d] ^ s[a]) << 32 - left) & 0xFFFFFFFF
-                s[c] = (s[c] + s[d]) & 0xFFFFFFFF
-                s[b] = ((s[b] ^ s[c]) >> right | (s[b] ^ s[c]) << 32 - right) & 0xFFFFFFFF
-        words = [words[i] for i in ORDER]
-    return [s[i] ^ s[i + 8] for i in range(8)]
-
-
-def tree(key: list[int], data: bytes, first: int, flags: int) -> list[int]:
-    """Returns the chaining value of `data`, whose first chunk has the index `first`."""
-    if len(data) > 1024:
-        left = 1024 << ((len(data) - 1) // 1024).bit_length() - 1
-        pair = tree(key, data[:left], first, flags & ~ROOT)
-        pair += tree(key, data[left:], first + left // 1024, flags & ~ROOT)
-        return compress(key, struct.pack("<16I", *pair), 0, flags | PARENT)
-    value, blocks = key, [data[i : i + 64] for i in range(0, len(data), 64)] or [b""]
-    for i, block in enumerate(blocks):
-        last = END | flags & ROOT if i == len(blocks) - 1 else 0
-        value = compress(value, block, first, flags & ~ROOT | (START if i == 0 else 0) | last)
-    return value
-
-
-# A proof has three short inputs for each row, so deriving the key each time would add half again.
-@lru_cache(maxsize=32)
-def context_key(context: str) -> list[int]:
-    return tree(IV, context.encode(), 0, CONTEXT | ROOT)
-
-
-def derive(context: str, data: bytes) -> bytes:
-    return struct.pack("<8I", *tree(context_key(context), data, 0, MATERIAL | ROOT))
+    try:
+        Ed25519PublicKey.from_public_bytes(key).verify(signature, statement)
+    except InvalidSignature:
+        # Without this, a faulty member could make a valid certificate fail here.
+        return is_signed_by_zip215(key, signature, statement)
+    return True
 
 
 # --- Ed25519 verification according to ZIP-215 ---

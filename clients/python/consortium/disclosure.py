@@ -1,7 +1,6 @@
 """The public parts of a confidential value: the header of its envelope, and its disclosure.
 
-`docs/reference/confidential.md` specifies both. Verifying a disclosure needs only HMAC-SHA-256, so
-an auditor needs nothing beyond the standard library.
+`docs/reference/confidential.md` specifies both. Verifying a disclosure needs only HMAC-SHA-256.
 """
 
 import hmac

@@ -1,4 +1,4 @@
-"""The package for auditors installs and verifies without the native module or any library."""
+"""The package for auditors installs and verifies without the native module."""
 
 import os
 import shutil
@@ -23,18 +23,18 @@ except ImportError as error:
 class Verifier(Ledger):
     names = "alice"
 
-    def test_the_verifier_needs_only_the_standard_library(self) -> None:
+    def test_the_verifier_needs_no_native_module(self) -> None:
         # Building leaves files beside the sources.
         for name in ("consortium", "verifier"):
             shutil.copytree(SOURCE / name, self.folder / "source" / name)
-        install = "-m pip install -q --no-index --no-build-isolation --target alone source/verifier"
+        install = "-m pip install -q --no-deps --no-build-isolation --target alone source/verifier"
         subprocess.run([sys.executable, *install.split()], cwd=self.folder, check=True)
         self.assertEqual([*(self.folder / "alone").rglob("*.so")], [])
 
         entries = self.client().entries()
         entries.write("audited", "paid")
         said = subprocess.check_output(
-            [sys.executable, "-S", "-c", PROGRAM],
+            [sys.executable, "-c", PROGRAM],
             input=entries.prove("audited").file,
             cwd=self.folder,
             env={"PYTHONPATH": "alone"},

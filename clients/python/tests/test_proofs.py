@@ -140,12 +140,6 @@ class Proofs(Ledger):
 
 
 class Crypto(unittest.TestCase):
-    def test_the_standard_library_gives_the_digests_of_the_package(self) -> None:
-        self.assertTrue(crypto.HAS_LIBRARIES)
-        for size in (0, 1, 64, 65, 1024, 1025, 2048, 3073, 9000):
-            data = random.Random(size).randbytes(size)
-            self.assertEqual(crypto.derive("consortium 1 map", data), crypto.digest("map", data))
-
     def test_a_signature_holds_where_zip_215_says_so(self) -> None:
         def encode(point: crypto.Point) -> bytes:
             x, y = (it * pow(point[2], -1, crypto.P) % crypto.P for it in point[:2])

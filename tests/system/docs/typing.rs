@@ -147,12 +147,15 @@ fn type_script(name: &str, folder: &Path, script: &str) -> String {
     symlink(root().join("examples"), folder.join("examples")).expect("a link");
     symlink(root().join("clients"), folder.join("clients")).expect("a link");
     fs::write(folder.join(".script"), script).expect("written");
+    // `./test` installs the Python client's libraries there.
+    let python = root().join("target/servers/python/bin");
     let path = std::env::var("PATH").unwrap_or_default();
+    let path = format!("{}:{}:{path}", programs.display(), python.display());
     let typed = Command::new("timeout")
         .args(["--kill-after=10", PAGE_SECONDS_MAX, "bash", ".script"])
         .current_dir(folder)
         .env_clear()
-        .env("PATH", format!("{}:{path}", programs.display()))
+        .env("PATH", path)
         .env("HOME", folder)
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .stdin(Stdio::null())
