@@ -98,7 +98,7 @@ install_node() {
         tar -xzf - --strip-components 1 -C "$servers/node"
 }
 
-# Installs what the Python client is packed, linted and checked with, and its optional libraries.
+# Installs what the Python client is packed, linted and checked with, and its libraries.
 install_python_tools() {
     install python3 python3
     python_with python maturin blake3==1.0.12 cryptography==51.0.1 ruff==0.17.9 mypy==2.5.0 \
@@ -118,9 +118,13 @@ install_jwt_library() {
     "$servers/python/bin/pip" install --quiet --disable-pip-version-check PyJWT==2.16.0
 }
 
-# Installs ESLint, the TypeScript compiler, and the packages that build the offline verifier.
+# Installs the JavaScript client's libraries, ESLint, the TypeScript compiler, and the packages that
+# build the offline verifier.
 install_javascript_tools() {
     install_node
+    npm ls --prefix clients/javascript >/dev/null 2>&1 ||
+        npm install --silent --no-fund --no-audit --no-package-lock --prefix clients/javascript
+
     local tools=$servers/lint
     cmp -s .ci/scripts/package.json "$tools/package.json" && return
     echo "Installing ESLint, TypeScript and esbuild into $tools."

@@ -5,8 +5,8 @@
 // specifies it.
 
 import { bytes, compare, hex, Reader, same, text, unhex } from "./bytes.js";
+import { blake3 } from "./crypto.js";
 import { need } from "./errors.js";
-import { blake3 } from "./hashes.js";
 import { digestIn, hasKeys, readOperation, standIn } from "./operations.js";
 
 /** @import { ProvedDisclosure, ProvedPage, ProvedTransaction, ProvedValue } from "./proofs.js" */

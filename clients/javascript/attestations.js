@@ -10,10 +10,10 @@
 // - A seat counts once, however many addresses or answers carry its attestation.
 // - An attestation that is malformed or too high is ignored, so it never spoils the others.
 
-import { bytes, hex, parseExactly, timeOf, unhex } from "./bytes.js";
-import { isSigned } from "./ed25519.js";
+import { bytes, hex, timeOf, unhex } from "./bytes.js";
+import { hash, isSigned } from "./crypto.js";
 import { NotCurrent } from "./errors.js";
-import { hash } from "./hashes.js";
+import { parseExactly } from "./json.js";
 import { viewChainOf } from "./proofs.js";
 import { stepsTo, WITHOUT_STEPS } from "./view-chain.js";
 import { faultsOf } from "./views.js";
@@ -31,6 +31,7 @@ import { faultsOf } from "./views.js";
  */
 /** @typedef {{confirmed: number, quorum: number, seats: number}} Count */
 
+const BASE64_URL = /** @type {const} */ ({ alphabet: "base64url" });
 const TYPE = "consortium-attestation+jwt";
 /** The most attestations that are read from one answer. No committee has more seats. */
 const ATTESTATIONS_MAX = 256;
@@ -174,7 +175,7 @@ function duration(seconds) {
 function decode(text, chain, nonce) {
   if (typeof text !== "string" || text.length > ATTESTATION_LENGTH_MAX) return null;
   try {
-    const parts = text.split(".").map(fromBase64Url);
+    const parts = text.split(".").map((part) => Uint8Array.fromBase64(part, BASE64_URL));
     if (parts.length !== 3) return null;
     const decoder = new TextDecoder();
     const [header, claims] = parts.slice(0, 2).map((json) => parseExactly(decoder.decode(json)));
@@ -192,10 +193,4 @@ function decode(text, chain, nonce) {
   } catch {
     return null;
   }
-}
-
-/** @param {string} text */
-function fromBase64Url(text) {
-  const binary = atob(text.replaceAll("-", "+").replaceAll("_", "/"));
-  return Uint8Array.from(binary, (character) => character.charCodeAt(0));
 }

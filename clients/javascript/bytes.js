@@ -1,9 +1,9 @@
-// Bytes as the ledger writes them: little-endian numbers, parts behind their lengths, hex, JSON.
+// Bytes as the ledger writes them: little-endian numbers, parts behind their lengths, hex.
 //
 // Source: docs/reference/formats.md, "Conventions". Holds: no number is rounded and no text is
 // repaired on its way; what does not fit is refused.
 
-import { need, printable } from "./errors.js";
+import { need } from "./errors.js";
 
 /** @typedef {string | Uint8Array} Data Bytes, or text that stands for its UTF-8. */
 
@@ -11,10 +11,6 @@ const ENCODER = new TextEncoder();
 const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 /** The end of the year 9999 in microseconds. Members write every later time as this one. */
 const LAST_US = 253402300799999999n;
-const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
-const DIGIT_CODES = ENCODER.encode("0123456789abcdef");
-/** Up to this length, converting hex digit by digit is quicker than calling the platform. */
-const SHORT_BYTES = 64;
 
 /** The bytes of `data`. @param {Data} data @returns {Uint8Array} */
 export function bytes(data) {
@@ -35,22 +31,7 @@ export function text(data) {
 }
 
 /** Lower-case hex digits. @param {Uint8Array} data */
-export function hex(data) {
-  if (data.length <= SHORT_BYTES) {
-    let digits = "";
-    for (let i = 0; i < data.length; i++) digits += DIGITS[data[i]];
-    return digits;
-  }
-  const codes = new Uint8Array(2 * data.length);
-  for (let i = 0; i < data.length; i++) {
-    codes[2 * i] = DIGIT_CODES[data[i] >> 4];
-    codes[2 * i + 1] = DIGIT_CODES[data[i] & 15];
-  }
-  return DECODER.decode(codes);
-}
-
-/** The value of a lower-case hex digit's code. @param {number} code */
-const digitOf = (code) => (code & 15) + 9 * (code >> 6);
+export const hex = (data) => data.toHex();
 
 /** The bytes of lower-case hex digits. @param {string} digits @param {number} [length] */
 export function unhex(digits, length) {
@@ -60,16 +41,7 @@ export function unhex(digits, length) {
     length === undefined || digits.length === 2 * length,
     "a key or digest has the wrong length",
   );
-  const data = new Uint8Array(digits.length / 2);
-  // Node.js decodes many times faster. It would ignore invalid digits, but there are none.
-  if (data.length > SHORT_BYTES && globalThis.Buffer) {
-    globalThis.Buffer.from(data.buffer).write(digits, "hex");
-    return data;
-  }
-  for (let i = 0; i < data.length; i++) {
-    data[i] = 16 * digitOf(digits.charCodeAt(2 * i)) + digitOf(digits.charCodeAt(2 * i + 1));
-  }
-  return data;
+  return Uint8Array.fromHex(digits);
 }
 
 /** One after the other. @param {ArrayLike<number>[]} parts */
@@ -129,10 +101,6 @@ export function part(data, bits = 32) {
 
 /** Returns a number if that is exact, and otherwise the bigint. @type {(big: bigint) => any} */
 export const narrow = (big) => (Number.isSafeInteger(Number(big)) ? Number(big) : big);
-
-/** Returns whether `parseExactly` gives `value` for a number beyond 2^53. @param {unknown} value */
-export const isWide = (value) =>
-  typeof value === "string" && /^[1-9]\d{15,19}$/.test(value) && Number(value) >= 2 ** 53;
 
 /** Reads an encoding from the front; whatever is wrong with it is a `ProofError`. */
 export class Reader {
@@ -196,36 +164,6 @@ export class Reader {
 
   end() {
     need(this.rest.length === 0, "the data has trailing bytes");
-  }
-}
-
-/**
- * As `JSON.parse`, but a whole number beyond 2^53 comes as the string of its digits.
- * Throws if an object repeats a field, because parsers disagree about which value counts.
- * @param {string} json
- * @returns {any}
- */
-export function parseExactly(json) {
-  /** The field names of each object that is open. @type {Set<string>[]} */
-  const objects = [];
-  /** @type {(token: string, string?: string, colon?: string) => string} */
-  const exact = (token, string, colon) => {
-    if (token === "{") objects.push(new Set());
-    else if (token === "}") objects.pop();
-    else if (string && colon) {
-      const name = string.includes("\\") ? JSON.parse(string) : string.slice(1, -1);
-      if (objects.at(-1)?.has(name)) throw new SyntaxError(`the JSON repeats the field ${string}`);
-      objects.at(-1)?.add(name);
-    }
-    if (string) return token;
-    return /^[1-9]\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${token}"` : token;
-  };
-  try {
-    const tokens = /("[^"\\]*(?:\\.[^"\\]*)*"?)(\s*:)?|[-\d][-+.\deE]*|[{}]/gs;
-    return JSON.parse(json.replace(tokens, exact));
-  } catch (error) {
-    // The message quotes the input, which may come from a faulty member.
-    throw new SyntaxError(printable(/** @type {Error} */ (error).message));
   }
 }
 

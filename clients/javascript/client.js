@@ -6,11 +6,12 @@
 
 import { Agreements } from "./agreements.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
-import { bytes, hex, parseExactly, text, timeOf } from "./bytes.js";
+import { bytes, hex, text, timeOf } from "./bytes.js";
 import { openSession } from "./connecting.js";
 import { Entries } from "./entries.js";
 import { LedgerError } from "./errors.js";
 import { data, moment, ruleList, steps } from "./inputs.js";
+import { parseExactly } from "./json.js";
 import { seedOf } from "./key.js";
 import { call, errorOf, itemsOf, withPosition } from "./native.js";
 import { BusinessRules, Confidential } from "./spaces.js";

@@ -5,8 +5,8 @@
 // without Web Cryptography, which a page that is served over plain HTTP does not have.
 
 import { bytes, hex, join, littleEndian, part, same, startsWith, text, uint } from "./bytes.js";
+import { sha256 } from "./crypto.js";
 import { printable } from "./errors.js";
-import { sha256 } from "./hashes.js";
 
 /** @typedef {{names: number, epoch: number, salt: Uint8Array, commitment: Uint8Array}} Header */
 /**

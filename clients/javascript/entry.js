@@ -5,7 +5,7 @@ import { checkCall } from "./arguments.js";
 import { text } from "./bytes.js";
 import { shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
-import { hasInexactNumber, parseWithJsonNumbers } from "./json.js";
+import { fitsNumber, JsonNumber, parseWith } from "./json.js";
 
 /** @import { Content, PlainEntry } from "./index.js" */
 
@@ -73,20 +73,20 @@ export class Entry {
  * @param {{exact?: boolean}} [options]
  */
 export function parseJson(written, subject, options) {
-  let parsed;
+  const numberOf = (/** @type {string} */ digits) => {
+    if (options?.exact) return new JsonNumber(digits);
+    if (fitsNumber(digits)) return Number(digits);
+    const message = `${subject} has a number that JavaScript may round`;
+    throw new LedgerError("not_json", message, "Use the option { exact: true }.");
+  };
+
   try {
-    parsed = JSON.parse(written);
-  } catch {
+    return parseWith(written, numberOf);
+  } catch (error) {
+    if (error instanceof LedgerError) throw error;
     // The parser's message would quote the value, which may be a secret.
     throw new LedgerError("not_json", `${subject} is not JSON`, "Get it with text().");
   }
-
-  if (options?.exact) return parseWithJsonNumbers(written);
-  if (hasInexactNumber(written)) {
-    const message = `${subject} has a number that JavaScript may round`;
-    throw new LedgerError("not_json", message, "Use the option { exact: true }.");
-  }
-  return parsed;
 }
 
 /** Tells a follower to drop the keys under `prefix` from its copy, and to list them again. */

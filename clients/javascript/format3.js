@@ -1,12 +1,13 @@
 // @ts-check
-// Decodes the operations for business rules, confidential spaces and agreements.
+// Decodes the operations that a ledger has from format 3, which members show only in hex.
 //
-// They exist from format 3 of a ledger. `docs/reference/records.md` specifies their bytes.
+// `docs/reference/records.md` specifies their bytes.
 
 import { hex, join, Reader, unhex } from "./bytes.js";
 import { HIDDEN, VISIBLE } from "./disclosure.js";
-import { need, ProofError } from "./errors.js";
+import { need } from "./errors.js";
 import * as operations from "./operations.js";
+import { readUpdate } from "./updates.js";
 
 /** @typedef {{message: string, expression: string}} Rule */
 /** @typedef {{name: string, key: string}} NamedKey */
@@ -14,8 +15,13 @@ import * as operations from "./operations.js";
 /** @typedef {{key: Uint8Array, value?: Uint8Array | null, version?: bigint}} Step */
 /** @typedef {{if: Step[], do: Step[]}} Steps */
 
+const [CLAIM_SPACE, CLEAR_SPACE, REMOVE_ACCOUNT] = [0x15, 0x16, 0x17];
 const [CREATE_SPACE, SET_RULES, ANNOUNCE, CHANGE_READERS] = [0x18, 0x19, 0x1a, 0x1b];
 const [PROPOSE, ACCEPT, REJECT] = [0x1c, 0x1d, 0x1e];
+const [CLOSE, CONFIRM_CLOSING, AGREE_TO_CLOSING, CANCEL_CLOSING] = [0x30, 0x31, 0x32, 0x33];
+const [UPDATE, PROPOSE_UPDATE, ACCEPT_UPDATE] = [0x34, 0x35, 0x39];
+const [PROPOSE_RULEBOOK, ANSWER_RULEBOOK, PROPOSE_WITH_DECLARATIONS] = [0x3a, 0x3b, 0x3c];
+const ADVANCE_CLOSING = 0x3f;
 /** The tags of the operations that end with a signature, from format 4. */
 const SIGNED = new Map([
   [ANNOUNCE, 0x36],
@@ -83,8 +89,29 @@ export function describeOperation(data) {
     const operation = reader.part();
     return { operation, transaction: readTransaction(operation) };
   };
+  const update = () => readUpdate(reader.part());
+  const proposal = () => ({
+    name: "propose",
+    parties: reader.list(8, () => reader.text()),
+    seconds: reader.uint(32),
+  });
+  const aboutPrefix = (/** @type {string} */ name) => ({ name, prefix: reader.part() });
+  const rulebook = () => ({
+    name: "propose_rulebook",
+    basis: reader.digest(),
+    rulebook: reader.part(),
+    compiled: reader.take(reader.rest.length),
+  });
+
   /** @type {Record<number, () => {name: string}>} */
   const forms = {
+    [CLAIM_SPACE]: () => ({
+      ...aboutPrefix("create_space"),
+      ...operations.readRules(reader),
+      evict: true,
+    }),
+    [CLEAR_SPACE]: () => aboutPrefix("clear_space"),
+    [REMOVE_ACCOUNT]: () => ({ name: "remove_account", account: reader.text() }),
     [CREATE_SPACE]: () => ({
       name: "create_space",
       prefix: reader.part(),
@@ -115,21 +142,33 @@ export function describeOperation(data) {
       add: readers(),
       grants: grants(),
     }),
-    [PROPOSE]: () => ({
-      name: "propose",
-      parties: reader.list(8, () => reader.text()),
-      seconds: reader.uint(32),
-      ...agreed(),
-    }),
+    [PROPOSE]: () => ({ ...proposal(), ...agreed() }),
     [ACCEPT]: () => ({ name: "accept", id: reader.digest(), ...agreed() }),
     [REJECT]: () => ({ name: "reject", id: reader.digest() }),
+    [CLOSE]: () => aboutPrefix("close"),
+    [CONFIRM_CLOSING]: () => ({
+      ...aboutPrefix("confirm_closing"),
+      content: reader.digest(),
+      location: reader.text(8),
+    }),
+    [AGREE_TO_CLOSING]: () => aboutPrefix("agree_to_closing"),
+    [CANCEL_CLOSING]: () => aboutPrefix("cancel_closing"),
+    [ADVANCE_CLOSING]: () => ({
+      ...aboutPrefix("advance_closing"),
+      content: optional(() => reader.digest()),
+    }),
+    [UPDATE]: () => ({ name: "update", update: update() }),
+    [PROPOSE_UPDATE]: () => ({ ...proposal(), update: update() }),
+    [ACCEPT_UPDATE]: () => ({ name: "accept", id: reader.digest(), update: update() }),
+    [PROPOSE_RULEBOOK]: rulebook,
+    [PROPOSE_WITH_DECLARATIONS]: rulebook,
+    [ANSWER_RULEBOOK]: () => ({
+      name: "answer_rulebook",
+      proposer: reader.text(8),
+      proposal: reader.digest(),
+      approves: reader.flag(),
+      secrets: reader.take(reader.rest.length),
+    }),
   };
-  try {
-    const operation = forms[reader.uint(8)]?.() ?? null;
-    reader.end();
-    return operation;
-  } catch (error) {
-    if (error instanceof ProofError) return null;
-    throw error;
-  }
+  return operations.readForm(reader, forms);
 }

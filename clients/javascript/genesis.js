@@ -3,9 +3,10 @@
 // Source: docs/reference/formats.md, "Names" and "Proposals and headers".
 // Holds: every field of a document that is read here is under its digest.
 
-import { bytes, hex, isWide, join, parseExactly, part, uint, unhex } from "./bytes.js";
+import { bytes, hex, join, part, uint, unhex } from "./bytes.js";
+import { hash, sha256 } from "./crypto.js";
 import { need } from "./errors.js";
-import { hash, sha256 } from "./hashes.js";
+import { isWide, parseExactly } from "./json.js";
 
 /** @typedef {{height: number, digest: string}} Link A block. */
 /**

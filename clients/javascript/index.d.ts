@@ -637,8 +637,8 @@ export class JsonNumber {
   toString(): string;
   /** Throws `TypeError`, so that arithmetic cannot round the number. */
   valueOf(): never;
-  /** Throws `TypeError`, because `JSON.stringify` cannot write the number. */
-  readonly toJSON: () => never;
+  /** Makes `JSON.stringify` write exactly `text`. */
+  readonly toJSON: () => unknown;
 }
 
 /** Tells a follower to drop the keys under `prefix` from its copy, and to list them again. */

@@ -1,11 +1,11 @@
 // @ts-check
 // A client's signing key, which the native part uses.
 
-import { checkNoSurplus } from "./arguments.js";
-import { hex, join, unhex } from "./bytes.js";
+import { ed25519 } from "@noble/curves/ed25519.js";
 
-/** The bytes before a seed in PKCS #8 (RFC 8410). */
-const PKCS8 = "302e020100300506032b657004220420";
+import { checkNoSurplus } from "./arguments.js";
+import { hex, unhex } from "./bytes.js";
+
 const HEAD = "consortium client key 1";
 
 /** The secrets are stored only here, so that printing a key never shows one. */
@@ -38,12 +38,7 @@ export class Key {
 }
 
 /** @param {Uint8Array} seed */
-async function keyOf(seed) {
-  const encoded = join([unhex(PKCS8), seed]);
-  const secret = await crypto.subtle.importKey("pkcs8", encoded, "Ed25519", true, ["sign"]);
-  const { x = "" } = await crypto.subtle.exportKey("jwk", secret);
-  return new Key(seed, hex(Buffer.from(x, "base64url")));
-}
+const keyOf = (seed) => new Key(seed, hex(ed25519.getPublicKey(seed)));
 
 /** @param {unknown} key */
 export function seedOf(key) {

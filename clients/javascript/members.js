@@ -3,9 +3,10 @@
 // Source: docs/use/http.md. No response is read beyond `ANSWER_BYTES_MAX`.
 
 import { AccessError, denialIn } from "./access.js";
-import { join, parseExactly } from "./bytes.js";
+import { join } from "./bytes.js";
 import { fetchFrom, redact } from "./credentials.js";
 import { LedgerError } from "./errors.js";
+import { parseExactly } from "./json.js";
 
 /** A proof file of 64 MiB, and the rest. */
 const ANSWER_BYTES_MAX = 80 << 20;

@@ -3,8 +3,8 @@
 // Source: docs/reference/formats.md, "Key-value machine"; docs/reference/records.md.
 
 import { bytes, hex, part, Reader, text } from "./bytes.js";
+import { hash } from "./crypto.js";
 import { need, ProofError } from "./errors.js";
-import { hash } from "./hashes.js";
 
 /** @import { Data } from "./bytes.js" */
 /** @typedef {"change" | "grow" | "once"} Mode What may become of an entry. */
@@ -81,6 +81,18 @@ export function readRules(reader) {
   };
 }
 
+/** Reads conditions and changes. @param {Reader} reader @returns {import("./format3.js").Steps} */
+export function readSteps(reader) {
+  const condition = () => {
+    const [key, kind] = [reader.part(), reader.uint(8)];
+    need(kind <= 2, "a condition is of an unknown kind");
+    if (kind === 2) return { key, version: reader.big() };
+    return { key, value: kind ? reader.part() : null };
+  };
+  const change = () => ({ key: reader.part(), value: reader.flag() ? reader.part() : null });
+  return { if: reader.list(16, condition), do: reader.list(16, change) };
+}
+
 /**
  * An operation by name and fields; null where the bytes are none of `kv` or `records`.
  * @param {Uint8Array} data @returns {{name: string, [field: string]: any} | null}
@@ -89,11 +101,6 @@ export function readOperation(data) {
   const reader = new Reader(data);
   const some = (/** @type {() => unknown} */ read) => (reader.flag() ? read() : null);
   const [field, names] = [() => reader.part(), () => reader.list(8, () => reader.text())];
-  const condition = () => {
-    const [key, kind] = [field(), reader.uint(8)];
-    need(kind <= 2, "a condition is of an unknown kind");
-    return kind === 2 ? { key, version: reader.big() } : { key, value: kind ? field() : null };
-  };
   /** @type {Record<number, () => {name: string}>} */
   const forms = {
     [PUT]: () => ({ name: "put", key: field(), value: field() }),
@@ -101,11 +108,7 @@ export function readOperation(data) {
     [DELETE]: () => ({ name: "del", key: field() }),
     [CAS]: () => ({ name: "cas", key: field(), old: some(field), value: field() }),
     [RAW]: () => ({ name: "raw", value: field() }),
-    [TRANSACT]: () => ({
-      name: "transact",
-      if: reader.list(16, condition),
-      do: reader.list(16, () => ({ key: field(), value: some(field) })),
-    }),
+    [TRANSACT]: () => ({ name: "transact", ...readSteps(reader) }),
     [CREATE_SPACE]: () => ({ name: "create_space", prefix: field(), ...readRules(reader) }),
     [CHANGE_SPACE]: () => ({
       name: "change_space",
@@ -120,6 +123,14 @@ export function readOperation(data) {
     [FORGET]: () => ({ name: "forget", key: field() }),
     [REMOVE_SPACE]: () => ({ name: "remove_space", prefix: field() }),
   };
+  return readForm(reader, forms);
+}
+
+/**
+ * Decodes all that is left with the form for its first byte. Returns null if it fits none.
+ * @template T @param {Reader} reader @param {Record<number, () => T>} forms
+ */
+export function readForm(reader, forms) {
   try {
     const operation = forms[reader.uint(8)]?.() ?? null;
     reader.end();

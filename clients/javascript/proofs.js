@@ -6,24 +6,13 @@
 import { answerFormat3 } from "./answers.js";
 import { checkNoSurplus } from "./arguments.js";
 import { detach, verifyAttachment } from "./attachment.js";
-import {
-  bytes,
-  hex,
-  isWide,
-  parseExactly,
-  Reader,
-  same,
-  savedText,
-  timeOf,
-  uint,
-  unhex,
-} from "./bytes.js";
+import { bytes, hex, Reader, same, savedText, timeOf, uint, unhex } from "./bytes.js";
+import { hash, isSigned } from "./crypto.js";
 import { ENVELOPE_SALT, verifyDisclosure } from "./disclosure.js";
-import { isSigned } from "./ed25519.js";
 import { need, ProofError } from "./errors.js";
 import { isGuaranteed } from "./finality.js";
 import { headerDigest, readGenesis, statement } from "./genesis.js";
-import { hash } from "./hashes.js";
+import { isWide, parseExactly } from "./json.js";
 import { codeName, standIn } from "./operations.js";
 import { joinPages, PAGES } from "./pages-file.js";
 import { writeQuery } from "./queries.js";
@@ -270,19 +259,16 @@ function canonical(given) {
   const proof = isFile ? parseExactly(given) : given;
   const formed = { [DISCLOSURE]: disclosureForm, [PAGES]: pagesForm };
   const form = Object.hasOwn(formed, proof.proof) ? formed[proof.proof](proof) : formOf(proof);
-  const json = `${JSON.stringify(form, null, 2)}\n`;
-  const file = withWideTime(json);
+  const file = `${JSON.stringify(form, withWideTime, 2)}\n`;
   const stepsLength = (form.state ?? form).views?.reduce((sum, step) => sum + step.length, 0) ?? 0;
   need(!isFile || given.length - stepsLength <= PROOF_BYTES_MAX, "the proof file is too long");
   need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
-  return { file, fields: JSON.parse(json) };
+  return { file, fields: JSON.parse(JSON.stringify(form)) };
 }
 
-/** Writes a time beyond 2^53 as a number again. @param {string} json */
-const withWideTime = (json) =>
-  json.replace(/("timestamp_us": )"(\d+)"/, (quoted, field, digits) =>
-    isWide(digits) ? field + digits : quoted,
-  );
+/** Writes a time beyond 2^53 as a number again. @param {string} name @param {unknown} value */
+const withWideTime = (name, value) =>
+  name === "timestamp_us" && isWide(value) ? JSON.rawJSON(value) : value;
 
 /**
  * Puts steps after the certificate in the text of a file, without copying them.

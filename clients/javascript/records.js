@@ -5,8 +5,8 @@
 
 import { bytes, compare, hex, join, part, Reader, same } from "./bytes.js";
 import { startsWith, timeOf, uint } from "./bytes.js";
+import { hash } from "./crypto.js";
 import { need, ProofError } from "./errors.js";
-import { hash } from "./hashes.js";
 import { readRules } from "./operations.js";
 import { readQuery, writeQuery } from "./queries.js";
 import { NestedNodes } from "./rows.js";

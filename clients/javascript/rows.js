@@ -5,8 +5,8 @@
 // withheld. A read that reaches something withheld throws, so it never takes that for an absence.
 
 import { compare, join, part, Reader, same } from "./bytes.js";
+import { hash } from "./crypto.js";
 import { need, ProofError } from "./errors.js";
-import { hash } from "./hashes.js";
 
 /**
  * @typedef {object} Walk The rows of a proof of either version.

@@ -4,8 +4,8 @@
 // docs/reference/records.md. Holds: nothing is given out that does not lead to the root.
 
 import { compare, hex, join, Reader, same } from "./bytes.js";
+import { hash, sha256 } from "./crypto.js";
 import { need, ProofError } from "./errors.js";
-import { hash, sha256 } from "./hashes.js";
 import { DEPTH_MAX, readPage } from "./rows.js";
 
 /** @import { Row } from "./rows.js" */

@@ -3,21 +3,15 @@
 //
 // They exist from format 5 of a ledger. `docs/reference/records.md` specifies their bytes.
 
-import { bytes, compare, join, Reader, same } from "./bytes.js";
-import { startsWith, text } from "./bytes.js";
+import { bytes, compare, join, Reader, same, startsWith, text } from "./bytes.js";
 import { KEY_BYTES_MAX } from "./disclosure.js";
-import { need, ProofError } from "./errors.js";
+import { need } from "./errors.js";
+import { readSteps } from "./operations.js";
 
-/** @import { Step, Steps } from "./format3.js" */
+/** @import { Steps } from "./format3.js" */
 /** @typedef {{keys: Uint8Array[], fields: string, expected: string}} FieldSet */
 /** @typedef {{transaction: Steps, sets: FieldSet[]}} Update */
-/**
- * @typedef {{name: "update" | "propose" | "accept", update: Update, parties?: string[],
- *   seconds?: number, id?: string}} UpdateOperation
- */
 
-const [UPDATE, PROPOSE_UPDATE, ACCEPT_UPDATE] = [0x34, 0x35, 0x39];
-const TAGS = [UPDATE, PROPOSE_UPDATE, ACCEPT_UPDATE];
 const PLACEHOLDER_KEY = bytes("_update/upgrade-the-client-to-read-it");
 const TITLE = bytes("_title/");
 const TITLE_BYTES_MAX = 200;
@@ -25,22 +19,10 @@ const TITLE_BYTES_MAX = 200;
 /** @param {Uint8Array} data @returns {Update} */
 export function readUpdate(data) {
   const reader = new Reader(data);
-  const conditions = reader.list(16, () => readCondition(reader));
-  const changes = reader.list(16, () => {
-    const key = reader.part();
-    return { key, value: reader.flag() ? reader.part() : null };
-  });
+  const transaction = readSteps(reader);
   const sets = reader.list(16, () => readSet(reader));
   reader.end();
-  return { transaction: { if: conditions, do: changes }, sets };
-}
-
-/** @param {Reader} reader @returns {Step} */
-function readCondition(reader) {
-  const key = reader.part();
-  const kind = reader.uint(8);
-  need(kind <= 2, "a condition is of an unknown kind");
-  return kind === 2 ? { key, version: reader.big() } : { key, value: kind ? reader.part() : null };
+  return { transaction, sets };
 }
 
 /** @param {Reader} reader @returns {FieldSet} */
@@ -58,31 +40,6 @@ function readSet(reader) {
     return key;
   });
   return { keys, fields, expected };
-}
-
-/**
- * Decodes an update, or its proposal or acceptance. Returns null for any other bytes.
- * @param {Uint8Array} data @returns {UpdateOperation | null}
- */
-export function describeUpdate(data) {
-  if (!TAGS.includes(data[0])) return null;
-
-  const reader = new Reader(data.subarray(1));
-  try {
-    /** @type {Omit<UpdateOperation, "update">} */
-    let head = { name: "update" };
-    if (data[0] === ACCEPT_UPDATE) head = { name: "accept", id: reader.digest() };
-    if (data[0] === PROPOSE_UPDATE) {
-      const parties = reader.list(8, () => reader.text());
-      head = { name: "propose", parties, seconds: reader.uint(32) };
-    }
-    const update = readUpdate(reader.part());
-    reader.end();
-    return { ...head, update };
-  } catch (error) {
-    if (error instanceof ProofError) return null;
-    throw error;
-  }
 }
 
 /**

@@ -4,10 +4,9 @@
 // Holds: a view comes about only by a step that a quorum of the view before it certified.
 
 import { hex, join, part, Reader, uint, unhex } from "./bytes.js";
-import { isSigned } from "./ed25519.js";
+import { hash, isSigned } from "./crypto.js";
 import { need } from "./errors.js";
 import { headerDigest, statement } from "./genesis.js";
-import { hash } from "./hashes.js";
 
 /** @import { Genesis, Header, Link } from "./genesis.js" */
 /** @typedef {{id: string, name: string, key: string | null}} Seat */

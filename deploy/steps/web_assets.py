@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 SITE = Path("target/manual/html")
-NODE_MODULES = Path("target/servers/lint/node_modules")
 INSTALLER = Path(".ci/install.sh")
 
 MANUAL = "the manual"
@@ -62,15 +61,16 @@ def find(pattern: str, path: Path) -> str:
 
 def verifier_assets(verifier: Path) -> list[Asset]:
     """Returns the bundled npm packages. esbuild puts each module's path in a comment above it."""
-    pattern = r"^// \S*node_modules/((?:@[^/]+/)?[^/]+)/"
-    names = set(re.findall(pattern, verifier.read_text(), re.MULTILINE))
-    if not names:
+    pattern = r"^// (\S*node_modules/(?:@[^/]+/)?[^/]+)/"
+    directories = set(re.findall(pattern, verifier.read_text(), re.MULTILINE))
+    if not directories:
         sys.exit(f"error: {verifier} names no npm package. Correct the pattern in {__file__}")
 
     assets = []
-    for name in sorted(names):
-        package = json.loads((NODE_MODULES / name / "package.json").read_text())
-        notice = (NODE_MODULES / name / "LICENSE").read_text()
+    for directory in sorted(map(Path, directories)):
+        package = json.loads((directory / "package.json").read_text())
+        notice = (directory / "LICENSE").read_text()
+        name = package["name"]
         assets.append(Asset(name, package["version"], package["license"], notice, place=VERIFIER))
     return assets
 

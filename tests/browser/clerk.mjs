@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 
 import { bytes, hex } from "../../clients/javascript/bytes.js";
+import * as noble from "../../clients/javascript/crypto.js";
 import { chance, changing, Front, Ledger, until } from "../../clients/javascript/test/support.js";
 import { assertAccessible } from "./accessibility.mjs";
 import { Browser, DOWN, ENTER, TAB, UP } from "./driver.mjs";
@@ -521,6 +522,40 @@ test("a dropped document is checked against an entry, or found among the entries
   }
 });
 
+test("the console's cryptography agrees with the libraries and with ZIP-215", async () => {
+  const lengths = [0, 1, 55, 56, 63, 64, 65, 119, 120, 1023, 1024, 1025, 2048, 3073, 9000];
+  const draw = chance(8);
+  const inputs = lengths.map((length) => Uint8Array.from({ length }, () => draw(256)));
+  const digests = async (all) => {
+    const { blake3, hash, sha256, startSha256 } = await import("/page/crypto.js");
+    return all.map((digits) => {
+      const data = Uint8Array.fromHex(digits);
+      const inPieces = startSha256().update(data.subarray(0, 70)).update(data.subarray(70));
+      const found = [blake3(data), hash("map", data), sha256(data), inPieces.digest()];
+      return found.map((digest) => digest.toHex());
+    });
+  };
+  const { blake3, hash, sha256 } = noble;
+  assert.deepEqual(
+    await browser.run(digests, inputs.map(hex)),
+    inputs.map((data) => [blake3(data), hash("map", data), sha256(data), sha256(data)].map(hex)),
+  );
+
+  const lines = readFileSync(new URL("../golden/taming.txt", import.meta.url), "utf8").split("\n");
+  const vectors = lines.filter((line) => /^\w/.test(line)).map((line) => line.split(" "));
+  const verdicts = async (all) => {
+    const { isSigned } = await import("/page/crypto.js");
+    return all.map(([message, key, signature]) =>
+      isSigned(...[key, signature, message].map((digits) => Uint8Array.fromHex(digits))),
+    );
+  };
+  assert.equal(vectors.length, 12);
+  assert.deepEqual(
+    await browser.run(verdicts, vectors),
+    vectors.map((vector) => vector[3] === "holds"),
+  );
+});
+
 test("forgettable values are read, and erased, encrypted and closed ones are named", async () => {
   await alice.createSpace("people/", { writers: ["alice"], forgettable: true });
   await alice.put("people/1", '{"city":"Bergen"}');
@@ -536,6 +571,10 @@ test("forgettable values are read, and erased, encrypted and closed ones are nam
   await run("space", "close", "books/2025/", "--archive", "books");
   ledger.forgetArchives();
   await write(bob, [["claims/tick", "tock"]]);
+
+  await browser.visit("blocks", /closing books\/2025\//);
+  await browser.click("confirm closing books/2025/");
+  await browser.sees(/Checked.*Prefix\s+books\/2025\/.*Archive\s+\S*books/s);
 
   await browser.visit("keys/people/", /1 erased.*1\s+Bergen.*2\s+forgotten/s);
   assert.match((await download())[3], /^"people\/2","","","forgotten"/);

@@ -8,7 +8,7 @@ import { join, resolve } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 
 import { bytes, hex, join as concat, part } from "../../clients/javascript/bytes.js";
-import { blake3 } from "../../clients/javascript/hashes.js";
+import { blake3 } from "../../clients/javascript/crypto.js";
 import { Verifier } from "../../clients/javascript/proofs.js";
 import { chance, changing, Front, Ledger, until } from "../../clients/javascript/test/support.js";
 import { Browser, ENTER, TAB } from "./driver.mjs";
@@ -562,6 +562,16 @@ test("among a hundred members, those that need attention come first", async () =
   await browser.picture("console-hundred");
   await browser.click("All 100 members");
   await browser.sees(/member-90.*member-50.*member-99.*Membership list/s);
+});
+
+test("with one of six members down, the page says what one more failure would cost", async () => {
+  const committee = { seats: 6, failed: 1, unobserved: 0, failures_survivable: 0 };
+  front.meddle = changing((body, path) => {
+    if (path === "/v1/status") return JSON.stringify({ ...JSON.parse(body), quorum: 4 });
+    if (path !== "/v1/health") return body;
+    return JSON.stringify({ ...JSON.parse(body), committee: { ...committee, has_quorum: true } });
+  });
+  await visit("", /keeps a quorum after one more failure.*leader, which needs 5 members.*5 of 6/s);
 });
 
 test("one member's page tells which partner is down, and since when", async () => {

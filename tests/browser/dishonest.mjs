@@ -7,6 +7,7 @@ import { createCipheriv, createDecipheriv, createHmac, createPrivateKey } from "
 import { createPublicKey, diffieHellman, randomBytes } from "node:crypto";
 
 import { bytes, join, part, uint, unhex } from "../../clients/javascript/bytes.js";
+import { hash } from "../../clients/javascript/crypto.js";
 import {
   committed,
   encode,
@@ -15,7 +16,6 @@ import {
   VISIBLE,
 } from "../../clients/javascript/disclosure.js";
 import { statement } from "../../clients/javascript/genesis.js";
-import { hash } from "../../clients/javascript/hashes.js";
 import { Verifier } from "../../clients/javascript/proofs.js";
 import { pathOf } from "../../clients/javascript/queries.js";
 import { signerOf } from "../../clients/javascript/test/support.js";

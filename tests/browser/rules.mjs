@@ -8,12 +8,11 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 
-import { fieldsOf } from "../../clients/javascript/field-patch.js";
 import { checkRules } from "../../src/business/verifier/rules/private-rules.js";
 import { find, groupOf, isPrivate } from "../../src/business/verifier/rules/rulebook.js";
 import { readRulebook } from "../../src/business/verifier/rules/rulebook.js";
 import { localDate } from "../../src/business/verifier/rules/time.js";
-import { PartialRecord } from "../../src/business/verifier/rules/values.js";
+import { fieldsIn, PartialRecord } from "../../src/business/verifier/rules/values.js";
 
 const ROOT = new URL("../..", import.meta.url);
 const read = (path) => readFileSync(new URL(path, ROOT), "utf8");
@@ -30,8 +29,7 @@ function judged(given) {
   const all = { key: "s/1", signers: ["a/x"], now, written, others: {}, ...given };
   const record = (text) => {
     if (!text) return null;
-    const fields = new Map([...fieldsOf(text)].map(([name, { value }]) => [name, value]));
-    return new PartialRecord(fields, all.certain ? new Set(all.certain) : null, written);
+    return new PartialRecord(fieldsIn(text), all.certain ? new Set(all.certain) : null, written);
   };
 
   const book = readRulebook(toml.parse(all.rulebook, { integersAsBigInt: true }), ZONES);

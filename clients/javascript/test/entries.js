@@ -222,7 +222,7 @@ test("a JSON number is kept or refused, and never rounded", () => {
   const price = new JsonNumber("1.50");
   assert.equal(toJson([2n ** 60n, price]), "[1152921504606846976,1.50]");
   assert.throws(() => price + 1, TypeError);
-  assert.throws(() => JSON.stringify(price), TypeError);
+  assert.equal(JSON.stringify({ price }), '{"price":1.50}');
   assert.throws(() => structuredClone(price), { name: "DataCloneError" });
   for (const invalid of [1.5, "", "01", "1.", "NaN", "1\n", '1,"a":2']) {
     assert.throws(() => new JsonNumber(invalid), TypeError);

@@ -29,7 +29,9 @@ async function install(version) {
   const npm = (...words) =>
     exec("npm", [...words, "--offline", "--cache", join(cwd, "cache")], { cwd });
   const [{ filename, files }] = JSON.parse((await npm("pack", "--json", "./source")).stdout);
-  await npm("install", "--no-audit", `./${filename}`);
+  const libraries = Object.keys(JSON.parse(readFileSync(manifest)).dependencies);
+  const installed = libraries.map((name) => `./source/node_modules/${name}`);
+  await npm("install", "--no-audit", "--install-links", `./${filename}`, ...installed);
   const paths = files.map(({ path }) => path);
   return paths.filter((path) => !/^[\w-]+\.(js|d\.ts)$/.test(path)).sort();
 }

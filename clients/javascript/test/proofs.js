@@ -7,7 +7,7 @@ import { after, before, test } from "node:test";
 
 import * as answers from "../answers.js";
 import { bytes, hex, join, part, Reader, text, unhex } from "../bytes.js";
-import { blake3, hash } from "../hashes.js";
+import { blake3, hash } from "../crypto.js";
 import { ProofError, Verifier } from "../index.js";
 import { pathOf, rangeOf, readQuery, writeQuery } from "../queries.js";
 import { NestedNodes } from "../rows.js";

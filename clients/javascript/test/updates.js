@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
 import { bytes, unhex } from "../bytes.js";
-import { describeUpdate } from "../updates.js";
+import { describeOperation } from "../format3.js";
 
 const path = new URL("../../../tests/golden/records-updates.json", import.meta.url);
 const vectors = JSON.parse(readFileSync(path, "utf8"));
@@ -21,7 +21,7 @@ test("operations are decoded", () => {
   for (const vector of vectors.operations) {
     const [[name, body]] = Object.entries(vector.json);
 
-    const decoded = describeUpdate(unhex(vector.bytes));
+    const decoded = describeOperation(unhex(vector.bytes));
 
     assert.equal(decoded?.name, name);
     assert.deepEqual(decoded.update.sets, (body.update ?? body).set.map(fieldSetOf));

@@ -1,17 +1,16 @@
 // The checking, against the vectors of tests/golden and against the platform. No member runs.
 
 import assert from "node:assert/strict";
-import crypto, { createHash, randomBytes } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { syncBuiltinESMExports } from "node:module";
 import { test } from "node:test";
 
-import { bytes, hex, join, parseExactly, part, Reader, text, uint, unhex } from "../bytes.js";
-import { isSigned, isSignedByZip215 } from "../ed25519.js";
+import { bytes, hex, join, part, Reader, text, uint, unhex } from "../bytes.js";
+import { hash, isSigned } from "../crypto.js";
 import { describeOperation } from "../format3.js";
 import { headerDigest, statement } from "../genesis.js";
-import { hash, sha256, sha512 } from "../hashes.js";
 import { Key, ProofError, Verifier } from "../index.js";
+import { parseExactly } from "../json.js";
 import { readOperation } from "../operations.js";
 import { momentOf, readQuery, writeQuery } from "../queries.js";
 import { signedHash } from "../trees.js";
@@ -26,14 +25,6 @@ const rows = (name) =>
     .filter((line) => /^\w/.test(line))
     .map((line) => line.split(" "));
 const vectors = Object.fromEntries(rows("vectors.txt"));
-
-test("SHA-2 is the platform's around the ends of its blocks", () => {
-  for (const length of [0, 1, 55, 56, 63, 64, 65, 111, 112, 119, 120, 127, 128, 129, 240, 1000]) {
-    const data = randomBytes(length);
-    assert.equal(hex(sha256(data)), createHash("sha256").update(data).digest("hex"));
-    assert.equal(hex(sha512(data)), createHash("sha512").update(data).digest("hex"));
-  }
-});
 
 test("digests are the frozen ones", () => {
   assert.equal(hex(hash("group", unhex(vectors["encoded.transactions"]))), vectors["digest.group"]);
@@ -83,8 +74,6 @@ test("signatures hold where ZIP-215 says so", () => {
       verdict === "holds",
       signature,
     );
-    const parts = [key, signature, message].map((digits) => unhex(digits));
-    assert.equal(isSignedByZip215(...parts), verdict === "holds", signature);
   }
 });
 
@@ -96,22 +85,11 @@ test("what the platform signs holds, and with any part changed it does not", asy
     assert.equal(generated.public, key.public);
     const message = randomBytes(1 + draw(300));
     const parts = [unhex(key.public), key.sign(message), message];
-    assert.ok(isSigned(...parts) && isSignedByZip215(...parts));
+    assert.ok(isSigned(...parts));
     parts[round % 3][draw(parts[round % 3].length)] ^= 1 << draw(8);
     assert.ok(!isSigned(...parts));
   }
   await assert.rejects(Key.fromText("secret 00"), TypeError);
-});
-
-test("the platform verifies a valid signature", (t) => {
-  const key = signerOf("01".repeat(32));
-  const [message, verify] = [randomBytes(8), t.mock.method(crypto, "verify")];
-  syncBuiltinESMExports();
-  assert.ok(isSigned(unhex(key.public), key.sign(message), message));
-  assert.deepEqual(
-    verify.mock.calls.map(({ result }) => result),
-    [true],
-  );
 });
 
 test("a proof with a shared signature holds, and shows no other transaction", () => {

@@ -10,6 +10,7 @@ import { count, listed, number, short, time, words } from "./shown.js";
 import { lacksScope } from "./token.js";
 import { hearsay, unproved } from "./trust.js";
 import { ago, duration } from "./units.js";
+import { faultsOf } from "./views.js";
 
 /** @import { View } from "./app.js" */
 /** @import { Content, Tone } from "./dom.js" */
@@ -55,11 +56,13 @@ const sentence = (/** @type {unknown} */ said) =>
 function committeeOf(/** @type {any} */ status, /** @type {any} */ health) {
   if (health) return health.committee;
   const { committee, reachable, condition } = status.views;
+  const failed = committee.length - reachable;
   return {
     seats: committee.length,
-    failed: committee.length - reachable,
+    failed,
     unobserved: 0,
-    failures_survivable: Math.max(reachable - status.quorum, 0),
+    // Replacing a leader needs all but f members, which can be more than a quorum.
+    failures_survivable: Math.max(faultsOf(committee.length) - failed, 0),
     has_quorum: condition === "live" && reachable >= status.quorum,
   };
 }
@@ -88,6 +91,12 @@ export function summary(status, health, problemsShown = PROBLEMS_SHOWN) {
   if (down.length > 0) lead = el("span", {}, who, down.length === 1 ? " is down." : " are down.");
   let outlook = `The ledger can survive ${most}${count(spare, "more failure")}.`;
   if (spare === 0) outlook = "The ledger has a quorum, but it cannot survive another failure.";
+  if (spare === 0 && seats - failed > status.quorum) {
+    const needed = number(seats - faultsOf(seats));
+    outlook =
+      "The ledger keeps a quorum after one more failure, but it then cannot replace its leader, " +
+      `which needs ${needed} members.`;
+  }
   if (!committee.has_quorum) {
     lead = "This member cannot reach a quorum.";
     outlook = "Either the ledger has stopped ordering, or this member is cut off from the others.";

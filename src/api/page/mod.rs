@@ -18,18 +18,18 @@ pub(crate) const CONSOLE_ENTRY: &str = include_str!("index.html");
 const CONSOLE_FILES: &[(&str, &str)] = files! {
     "./":
         "console.css" "page.css" "activity.js" "agreements.js" "app.js" "ballots.js" "blocks.js"
-        "charts.js" "csv.js" "documents.js" "dom.js" "entries.js" "fields.js" "finder.js" "grid.js"
-        "health.js" "icons.js" "key.js" "keys.js" "member.js" "overview.js" "places.js" "reading.js"
-        "replication.js" "row.js" "scan.js" "search.js" "sha256.js" "sheet-table.js" "sheet-view.js"
-        "sheet.js" "shell.js" "shown.js" "space.js" "statements.js" "table-format.js" "tables.js"
-        "terms.js" "token.js" "transaction.js" "trust.js" "units.js" "usage.js" "values.js"
-        "verify.js";
+        "charts.js" "crypto.js" "csv.js" "documents.js" "dom.js" "entries.js" "fields.js"
+        "finder.js" "grid.js" "health.js" "icons.js" "key.js" "keys.js" "member.js" "overview.js"
+        "places.js" "reading.js" "replication.js" "row.js" "scan.js" "search.js" "sha256.js"
+        "sheet-table.js" "sheet-view.js" "sheet.js" "shell.js" "shown.js" "space.js" "statements.js"
+        "table-format.js" "tables.js" "terms.js" "token.js" "transaction.js" "trust.js" "units.js"
+        "usage.js" "values.js" "verify.js";
     "../../../clients/javascript/":
-        "access.js" "answers.js" "arguments.js" "bytes.js" "credentials.js" "disclosure.js"
-        "ed25519.js" "errors.js" "forgettable.js" "format3.js" "genesis.js"
-        "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js"
-        "view-chain.js" "views.js" "finality.js" "invisible.js" "closed.js" "attachment.js"
-        "attestations.js" "pages-file.js" "rows.js" "updates.js";
+        "access.js" "answers.js" "arguments.js" "attachment.js" "attestations.js" "bytes.js"
+        "closed.js" "credentials.js" "disclosure.js" "errors.js" "finality.js" "forgettable.js"
+        "format3.js" "genesis.js" "invisible.js" "json.js" "members.js" "operations.js"
+        "pages-file.js" "proofs.js" "queries.js" "records.js" "rows.js" "trees.js" "updates.js"
+        "view-chain.js" "views.js";
 };
 
 /// A script or a style sheet.

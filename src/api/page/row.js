@@ -4,10 +4,10 @@
 // Versions are compared by field, not by column name, so a renamed column keeps its history.
 
 import { bytes, hex, join, text } from "./bytes.js";
+import { blake3 } from "./crypto.js";
 import { el, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
 import { lacking } from "./entries.js";
 import { clipped, COLUMNS_SHOWN, grid, openable, startOfDifference } from "./grid.js";
-import { blake3 } from "./hashes.js";
 import { numberIn, to } from "./places.js";
 import * as show from "./shown.js";
 import { readHead, readLargeRow, readRow, splitKey, TABLES } from "./table-format.js";

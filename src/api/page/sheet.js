@@ -5,7 +5,8 @@
 // The most common fields get the columns, and a few odd entries therefore cannot displace them.
 // Long computations pause regularly, so that the page keeps responding.
 
-import { compareNumbers, containing, fieldText, isNumber } from "./fields.js";
+import { containing, fieldText, isNumber } from "./fields.js";
+import { compareNumbers } from "./json.js";
 import { breathe, hasMatch } from "./reading.js";
 
 /** @import { Item } from "./reading.js" */

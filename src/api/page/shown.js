@@ -9,7 +9,6 @@ import { el, link, nodes, soft, tag } from "./dom.js";
 import { describeOperation } from "./format3.js";
 import { INVISIBLE } from "./invisible.js";
 import { to } from "./places.js";
-import { describeUpdate } from "./updates.js";
 
 /** @import { Content } from "./dom.js" */
 
@@ -175,19 +174,14 @@ export function summary(operation) {
       ...nodes([about]),
     ];
   }
-  // The members' JSON has the operations on rules, readers and agreements in hex.
-  const isDigits = typeof operation === "string" && /^1[89a-e]([0-9a-f]{2})*$/.test(operation);
+  // The members' JSON has the operations from format 3 on in hex.
+  const isDigits = typeof operation === "string" && /^([0-9a-f]{2})+$/.test(operation);
   const newer = isDigits && describeOperation(unhex(operation));
   if (newer) {
-    const about = newer.prefix ?? newer.transaction?.do[0]?.key;
-    return [newer.name.replaceAll("_", " "), about && " ", about && prefix(about, BRIEF)];
-  }
-  const isUpdate = typeof operation === "string" && /^3[459][0-9a-f]+$/.test(operation);
-  const found = isUpdate && operation.length % 2 === 0 && describeUpdate(unhex(operation));
-  if (found) {
-    const keys = found.update.sets.flatMap((set) => set.keys);
+    const keys = newer.update?.sets.flatMap((set) => set.keys) ?? [];
+    const about = newer.prefix ?? newer.transaction?.do[0]?.key ?? keys[0];
     const others = keys.length > 1 && ` and ${number(keys.length - 1)} more`;
-    return [found.name, " ", keys.length > 0 && data(keys[0], BRIEF), others];
+    return [newer.name.replaceAll("_", " "), about && " ", about && prefix(about, BRIEF), others];
   }
   const [name, fields] = (operation instanceof Object && Object.entries(operation)[0]) || [];
   const [first, ...more] = Array.isArray(fields?.do) ? fields.do : [];

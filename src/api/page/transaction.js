@@ -8,7 +8,7 @@ import { to } from "./places.js";
 import * as show from "./shown.js";
 import { fieldSet } from "./terms.js";
 import { hearsay, verdict } from "./trust.js";
-import { describeUpdate, titleOf } from "./updates.js";
+import { titleOf } from "./updates.js";
 
 /** @import { View } from "./app.js" */
 
@@ -67,8 +67,7 @@ export async function transaction(member, { subject }) {
  * @returns {{name: string, [field: string]: any} | null}
  */
 export function operationOf({ operation }, application) {
-  const isRecords = application === "records";
-  const newer = isRecords ? (describeOperation(operation) ?? describeUpdate(operation)) : null;
+  const newer = application === "records" ? describeOperation(operation) : null;
   return newer ?? (hasKeys(application) ? readOperation(operation) : null);
 }
 
@@ -141,6 +140,14 @@ function fields(operation) {
     "Versions kept": bound(keepVersions),
     "Seconds kept": bound(keepSeconds),
     Values: operation.forgettable && "forgettable",
+    "Entries of unnamed keys": operation.evict && "are removed",
+    Account: name === "remove_account" && show.words(operation.account || "keys without a name"),
+    "Digest of the records": operation.content && show.digest(operation.content),
+    Archive: operation.location && show.words(operation.location),
+    Rulebook: operation.rulebook && show.whole(operation.rulebook),
+    Proposal: operation.proposal && show.digest(operation.proposal),
+    Proposer: operation.proposer && show.words(operation.proposer),
+    Answer: operation.proposal && (operation.approves ? "approves" : "rejects"),
     Agreement: operation.id && link(to("agreement", operation.id), show.digest(operation.id)),
     Parties: names(operation.parties),
     Readers: names(readers?.map((/** @type {any} */ it) => it.name)),

@@ -20,14 +20,15 @@ const TOOLS = join(ROOT, "target/servers/lint/node_modules");
 const esbuild = createRequire(`${TOOLS}/`)("esbuild");
 
 /**
- * A member serves the page's modules and the client's from one directory.
+ * A member serves the page's modules and the client's from one directory. Unlike the console, this
+ * page can have the client's cryptography, which comes from npm.
  * @type {import("esbuild").Plugin}
  */
 const clientModules = {
   name: "client-modules",
   setup(build) {
     build.onResolve({ filter: /^\..*\.js$/ }, ({ path, resolveDir }) => {
-      if (existsSync(join(resolveDir, path))) return null;
+      if (basename(path) !== "crypto.js" && existsSync(join(resolveDir, path))) return null;
       return { path: join(CLIENT, basename(path)) };
     });
   },
@@ -44,7 +45,7 @@ async function bundle(entry) {
     // The bundle names its inputs in comments, which must not show where a link leads.
     preserveSymlinks: true,
     format: "esm",
-    target: "es2022",
+    target: "esnext",
     legalComments: "eof",
     write: false,
   });

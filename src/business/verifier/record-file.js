@@ -10,25 +10,19 @@
 // - Every disclosed part is in the result, or the file is rejected.
 
 import { signersIn } from "../../../clients/javascript/answers.js";
-import {
-  bytes,
-  join,
-  parseExactly,
-  same,
-  startsWith,
-  text,
-} from "../../../clients/javascript/bytes.js";
+import { bytes, join, same, startsWith, text } from "../../../clients/javascript/bytes.js";
 import { isPrivate as isEncrypted, standInOf } from "../../../clients/javascript/disclosure.js";
 import { need, ProofError } from "../../../clients/javascript/errors.js";
-import { fieldsOf } from "../../../clients/javascript/field-patch.js";
+import { parseExactly } from "../../../clients/javascript/json.js";
 import { digestIn } from "../../../clients/javascript/operations.js";
 import { refusing } from "../../../clients/javascript/proofs.js";
 import { momentOf } from "../../../clients/javascript/queries.js";
 import { checkRules } from "./rules/private-rules.js";
 import { groupOf, isPrivate, readRulebook } from "./rules/rulebook.js";
-import { byBytes, PartialRecord, unknown } from "./rules/values.js";
+import { byBytes, fieldsIn, PartialRecord, unknown } from "./rules/values.js";
 import { totalAt } from "./totals.js";
 
+/** @import { Fields } from "../../../clients/javascript/json.js" */
 /** @import { Proved, ProvedDisclosure } from "../../../clients/javascript/proofs.js" */
 /** @import { ProvedPage, Verifier } from "../../../clients/javascript/proofs.js" */
 /** @import { Version } from "../../../clients/javascript/records.js" */
@@ -36,7 +30,6 @@ import { totalAt } from "./totals.js";
 /** @import { CheckedRule } from "./rules/private-rules.js" */
 /** @import { Rulebook, Space } from "./rules/rulebook.js" */
 /** @typedef {{parseToml: (toml: string) => any, zones: string}} Tools What the bundler supplies. */
-/** @typedef {Map<string, string>} Fields The JSON of each field as it is written, by its name. */
 /**
  * @typedef {object} Part Private fields that were encrypted together, and that a file discloses.
  * @property {ProvedDisclosure} disclosure
@@ -435,15 +428,6 @@ function partKeyOf(recordKey, group, reference) {
 
   const kind = group.endsWith(",erasable") ? "erasable" : "lasting";
   return join([bytes(`_private/${writer}/_fields/${kind}/${joined}/`), recordKey, bytes(`/${id}`)]);
-}
-
-/** Returns null unless rules could read `json` as an object. @param {string | null} [json] */
-function fieldsIn(json) {
-  try {
-    return new Map([...fieldsOf(json ?? "")].map(([name, { value }]) => [name, value]));
-  } catch {
-    return null;
-  }
 }
 
 /** Writes `fields` in the rulebook's order, with all their digits. @param {Fields} fields */

@@ -5,7 +5,7 @@
 // definition (docs/reference/records-state.md). Past ones are counted from the records.
 
 import { bytes, hex, join, part, same, text } from "../../../clients/javascript/bytes.js";
-import { sha256 } from "../../../clients/javascript/hashes.js";
+import { sha256 } from "../../../clients/javascript/crypto.js";
 import { JsonNumber, parseWithJsonNumbers } from "../../../clients/javascript/json.js";
 import { Decimal, magnitude, unknown } from "./rules/values.js";
 

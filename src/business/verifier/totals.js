@@ -6,7 +6,7 @@
 // - A total is known only if the file proves that no record is left out.
 
 import { bytes, hex, join, part, same } from "../../../clients/javascript/bytes.js";
-import { sha256 } from "../../../clients/javascript/hashes.js";
+import { sha256 } from "../../../clients/javascript/crypto.js";
 import { isPrivate } from "./rules/rulebook.js";
 import { Decimal, unknown } from "./rules/values.js";
 

@@ -2,7 +2,7 @@
 // The values that rules work on, and the two ways in which an evaluation can end without one.
 
 import { bytes, compare } from "../../../../clients/javascript/bytes.js";
-import { JsonNumber, parseWithJsonNumbers } from "../../../../clients/javascript/json.js";
+import { JsonNumber, layoutOf, parseWithJsonNumbers } from "../../../../clients/javascript/json.js";
 
 /** The program's evaluation fails here too, which breaks a rule unless `||` or `&&` ignores it. */
 export class Failure extends Error {}
@@ -126,4 +126,23 @@ export function order(a, b) {
   if (typeof a === "string") return byBytes(a, b);
   if (typeof a === "boolean") return Number(a) - b;
   return a?.scaled === undefined ? fail() : Number(a.scaled - b.scaled);
+}
+
+/** Rules cannot read JSON that is nested more deeply. */
+const DEPTH_MAX = 32;
+
+/** Returns the fields, or null unless rules can read the object. @param {string | null} [json] */
+export function fieldsIn(json) {
+  if (!json?.trimStart().startsWith("{")) return null;
+  try {
+    JSON.parse(json, (name, item) => {
+      // `bytes` throws for a lone surrogate.
+      bytes(name);
+      if (typeof item === "string") bytes(item);
+    });
+    const { fields, depth } = layoutOf(json);
+    return depth <= DEPTH_MAX ? fields : null;
+  } catch {
+    return null;
+  }
 }

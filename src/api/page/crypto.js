@@ -1,9 +1,13 @@
-// BLAKE3 in key derivation mode, SHA-256 and SHA-512, for pages that have no `crypto.subtle`.
+// @ts-check
+// The console's replacement for `clients/javascript/crypto.js`, with the same exports.
 //
-// Source: the BLAKE3 specification, section 2; FIPS 180-4. BLAKE3 and SHA-256 work on 32-bit words,
-// because every result and event needs them. SHA-512 is rarely needed, and is written for reading.
+// Cargo builds the console without npm, and `crypto.subtle` has no BLAKE3, does not verify by
+// ZIP-215, and is missing over `http://`. It never signs, so it does not need to run in
+// constant time. Its sources are FIPS 180-4, the BLAKE3 specification, RFC 8032 and ZIP-215.
 
-import { bytes, join, uint } from "./bytes.js";
+import { bytes, join, littleEndian, uint } from "./bytes.js";
+
+// --- SHA-2 ---
 
 /** The first 80 primes. @type {bigint[]} */
 const PRIMES = [];
@@ -25,9 +29,22 @@ const MASK = (1n << 64n) - 1n;
 /** @type {(x: bigint, by: bigint) => bigint} */
 const rotate = (x, by) => ((x >> by) | (x << (64n - by))) & MASK;
 
-/** Only signatures that the platform has not accepted need this. @param {Uint8Array} data */
-export function sha512(data) {
-  const words = padded(data, 128);
+/**
+ * Appends SHA-2's end mark and the length of the whole input, of which `rest` is the end.
+ * @param {Uint8Array} rest @param {number} length @param {number} blockBytes
+ */
+function padded(rest, length, blockBytes) {
+  const blocks = Math.ceil((rest.length + 1 + blockBytes / 8) / blockBytes);
+  const all = new Uint8Array(blocks * blockBytes);
+  all.set(rest);
+  all[rest.length] = 0x80;
+  all.set(uint(64, 8 * length).reverse(), all.length - 8);
+  return new DataView(all.buffer);
+}
+
+/** Only signatures need this, so it is not optimised. @param {Uint8Array} data */
+function sha512(data) {
+  const words = padded(data, data.length, 128);
   let state = INITIAL;
   for (let at = 0; at < words.byteLength; at += 128) {
     const w = Array.from({ length: 16 }, (_, t) => words.getBigUint64(at + 8 * t));
@@ -50,26 +67,16 @@ export function sha512(data) {
   return join(state.map((word) => uint(64, word).reverse()));
 }
 
-/** Appends SHA-2's end mark and length. @param {Uint8Array} data @param {number} blockBytes */
-function padded(data, blockBytes) {
-  const length = Math.ceil((data.length + 1 + blockBytes / 8) / blockBytes) * blockBytes;
-  const all = length <= SHORT.length ? SHORT.fill(0, data.length, length) : new Uint8Array(length);
-  all.set(data);
-  all[data.length] = 0x80;
-  const words = new DataView(all.buffer, 0, length);
-  words.setUint32(length - 8, data.length / 2 ** 29);
-  words.setUint32(length - 4, 8 * data.length);
-  return words;
-}
-
-/** The space in which short inputs are padded, because allocating it takes longer than hashing. */
-const SHORT = new Uint8Array(256);
+const IV = Int32Array.from(INITIAL, (word) => Number(word >> 32n));
 const CONSTANTS_256 = Int32Array.from(CONSTANTS.slice(0, 64), (word) => Number(word >> 32n));
 const EXPANDED = new Int32Array(64);
 
-/** @param {Uint8Array} data */
-export function sha256(data) {
-  const [words, state, w] = [padded(data, 64), IV.slice(), EXPANDED];
+/** @type {(word: number, by: number) => number} */
+const turn = (word, by) => (word >>> by) | (word << (32 - by));
+
+/** Adds whole blocks to a state of SHA-256. @param {Int32Array} state @param {DataView} words */
+function absorb(state, words) {
+  const w = EXPANDED;
   for (let at = 0; at < words.byteLength; at += 64) {
     for (let t = 0; t < 16; t++) w[t] = words.getInt32(at + 4 * t);
     for (let t = 16; t < 64; t++) {
@@ -94,12 +101,35 @@ export function sha256(data) {
     }
     [a, b, c, d, e, f, g, h].forEach((word, i) => (state[i] += word));
   }
-  const digest = new Uint8Array(32);
-  for (let i = 0; i < 32; i++) digest[i] = state[i >> 2] >>> (24 - 8 * (i & 3));
-  return digest;
 }
 
-const IV = Int32Array.from(INITIAL, (word) => Number(word >> 32n));
+/** Starts a SHA-256 digest of data that comes in pieces. */
+export function startSha256() {
+  const state = IV.slice();
+  let rest = new Uint8Array();
+  let length = 0;
+  return {
+    /** @param {Uint8Array} piece */
+    update(piece) {
+      const data = join([rest, piece]);
+      const whole = data.length - (data.length % 64);
+      absorb(state, new DataView(data.buffer, 0, whole));
+      rest = data.slice(whole);
+      length += piece.length;
+      return this;
+    },
+    digest() {
+      absorb(state, padded(rest, length, 64));
+      return bytesOf(state.reverse()).reverse();
+    },
+  };
+}
+
+/** @param {Uint8Array} data */
+export const sha256 = (data) => startSha256().update(data).digest();
+
+// --- BLAKE3 ---
+
 const [CHUNK_START, CHUNK_END, PARENT, ROOT, CONTEXT, MATERIAL] = [1, 2, 4, 8, 32, 64];
 const CHUNK_BYTES = 1024;
 const PERMUTATION = [2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8];
@@ -109,9 +139,6 @@ for (let round = 0; round < 6; round++) SCHEDULE.push(PERMUTATION.map((i) => SCH
 
 /** The state and the block of the compression that is under way. */
 const [v, m] = [new Int32Array(16), new Int32Array(16)];
-
-/** @type {(word: number, by: number) => number} */
-const turn = (word, by) => (word >>> by) | (word << (32 - by));
 
 /** @type {(a: number, b: number, c: number, d: number, x: number, y: number) => void} */
 const mix = (a, b, c, d, x, y) => {
@@ -169,14 +196,8 @@ function subtree(key, data, chunk, flags) {
   }
   for (let at = 0; at === 0 || at < data.length; at += 64) {
     const length = Math.min(64, data.length - at);
-    if (length === 64) {
-      for (let i = 0, j = at; i < 16; i++, j += 4) {
-        m[i] = data[j] | (data[j + 1] << 8) | (data[j + 2] << 16) | (data[j + 3] << 24);
-      }
-    } else {
-      m.fill(0);
-      for (let i = 0; i < length; i++) m[i >> 2] |= data[at + i] << (8 * (i & 3));
-    }
+    m.fill(0);
+    for (let i = 0; i < length; i++) m[i >> 2] |= data[at + i] << (8 * (i & 3));
     const last = at + 64 >= data.length ? flags | CHUNK_END : inner;
     compress(value, chunk, length, last | (at === 0 ? CHUNK_START : 0));
   }
@@ -205,4 +226,79 @@ export function hash(domain, ...parts) {
   KEYS.set(domain, key);
   const words = subtree(key, join(parts), 0, MATERIAL | ROOT);
   return bytesOf(words);
+}
+
+// --- Ed25519 ---
+
+/** @typedef {[bigint, bigint, bigint, bigint]} Point Extended coordinates X, Y, Z, T. */
+
+const P = 2n ** 255n - 19n;
+const ORDER = 2n ** 252n + 27742317777372353535851937790883648493n;
+
+/** @type {(n: bigint) => bigint} */
+const reduced = (n) => ((n % P) + P) % P;
+
+/** @param {bigint} base @param {bigint} exponent */
+function power(base, exponent) {
+  let result = 1n;
+  for (const bit of exponent.toString(2)) {
+    result = (result * result) % P;
+    if (bit === "1") result = (result * base) % P;
+  }
+  return reduced(result);
+}
+
+const D = reduced(-121665n * power(121666n, P - 2n));
+const ROOT_OF_MINUS_ONE = power(2n, (P - 1n) / 4n);
+
+/** The point of an encoding, canonical or not. @param {Uint8Array} data @returns {Point | null} */
+function decode(data) {
+  const number = littleEndian(data);
+  const y = BigInt.asUintN(255, number) % P;
+  const [u, v] = [reduced(y * y - 1n), reduced(D * y * y + 1n)];
+  let x = (u * v ** 3n * power((u * v ** 7n) % P, (P - 5n) / 8n)) % P;
+  if ((v * x * x) % P !== u) x = (x * ROOT_OF_MINUS_ONE) % P;
+  if ((v * x * x) % P !== u) return null;
+  if ((x & 1n) !== number >> 255n) x = reduced(-x);
+  return [x, y, 1n, (x * y) % P];
+}
+
+/**
+ * The sum, also of equal points; coordinates may be negative.
+ * @type {(p: Point, q: Point) => Point}
+ */
+const add = (p, q) => {
+  const [a, b] = [((p[1] - p[0]) * (q[1] - q[0])) % P, ((p[1] + p[0]) * (q[1] + q[0])) % P];
+  const [c, d] = [(2n * p[3] * q[3] * D) % P, (2n * p[2] * q[2]) % P];
+  const [e, f, g, h] = [b - a, d - c, d + c, b + a];
+  return [(e * f) % P, (g * h) % P, (f * g) % P, (e * h) % P];
+};
+
+/** @type {(p: Point) => Point} */
+const negated = ([x, y, z, t]) => [-x, y, z, -t];
+
+const BASE = /** @type {Point} */ (decode(uint(256, reduced(4n * power(5n, P - 2n)))));
+
+/**
+ * Returns whether members would accept this signature, which they decide by ZIP-215.
+ * @param {Uint8Array} key @param {Uint8Array} signature @param {Uint8Array} message
+ */
+export function isSigned(key, signature, message) {
+  if (key.length !== 32 || signature.length !== 64) return false;
+  const first = signature.subarray(0, 32);
+  const [a, r, s] = [decode(key), decode(first), littleEndian(signature.subarray(32))];
+  if (!a || !r || s >= ORDER) return false;
+  const k = littleEndian(sha512(join([first, key, message]))) % ORDER;
+  // [s]B − [k]A, both in one pass over the bits.
+  const addends = [null, BASE, negated(a), add(BASE, negated(a))];
+  /** @type {Point} */
+  let sum = [0n, 1n, 1n, 0n];
+  for (let bit = 252n; bit >= 0n; bit--) {
+    const addend = addends[Number(((s >> bit) & 1n) + 2n * ((k >> bit) & 1n))];
+    sum = add(sum, sum);
+    if (addend) sum = add(sum, addend);
+  }
+  sum = add(sum, negated(r));
+  for (let cofactor = 1; cofactor < 8; cofactor *= 2) sum = add(sum, sum);
+  return sum[0] === 0n && (sum[1] - sum[2]) % P === 0n;
 }
