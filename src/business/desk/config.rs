@@ -218,10 +218,8 @@ impl Config {
         {
             *file = dir.join(&*file);
         }
-        if let Some(mail) = &mut config.mail
-            && let Some(file) = &mut mail.password_file
-        {
-            *file = dir.join(&*file);
+        if let Some(mail) = &mut config.mail {
+            mail.resolve_paths(dir);
         }
         Ok(config)
     }

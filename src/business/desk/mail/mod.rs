@@ -5,6 +5,7 @@
 //! not out of date. A crash just after the server has accepted a message repeats that message.
 
 mod message;
+mod oauth;
 mod schedule;
 pub(crate) mod settings;
 mod smtp;

@@ -1,17 +1,19 @@
 //! The company's settings for email, and each person's.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use consortium_crypto::{Digest, sha256};
 use hyper::Uri;
 use lettre::Address;
 use lettre::message::Mailbox;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_with::{DisplayFromStr, serde_as};
+use url::{Host, Url};
 
 use crate::access::caller::Identity;
 use crate::api::EmailChoice;
+use crate::config::is_protected;
 
 /// The section `[mail]`.
 #[serde_as]
@@ -23,12 +25,29 @@ pub(crate) struct MailConfig {
     #[serde(default)]
     pub(super) tls: Tls,
     pub(super) user: Option<String>,
-    pub(crate) password_file: Option<PathBuf>,
-    #[serde_as(as = "DisplayFromStr")]
+    pub(super) password_file: Option<PathBuf>,
+    pub(super) oauth: Option<OauthConfig>,
+    #[serde(deserialize_with = "mailbox")]
     pub(super) from: Mailbox,
+    /// The name with which the desk greets the server. The default is the sender's domain.
+    pub(super) ehlo_name: Option<String>,
     domains: Option<Vec<String>>,
     #[serde(default)]
     pub(super) private_values: bool,
+}
+
+/// The section `[mail.oauth]`.
+#[serde_as]
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OauthConfig {
+    #[serde_as(as = "DisplayFromStr")]
+    pub(super) token_url: Url,
+    pub(super) client_id: String,
+    pub(super) client_secret_file: PathBuf,
+    /// Without it, the desk uses the client credentials grant.
+    pub(super) refresh_token_file: Option<PathBuf>,
+    pub(super) scope: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
@@ -38,6 +57,25 @@ pub(super) enum Tls {
     Starttls,
     Implicit,
     None,
+}
+
+/// Reads `NAME <ADDRESS>` or an address. The name needs no quotes, whatever signs it has.
+fn mailbox<'de, D: Deserializer<'de>>(input: D) -> Result<Mailbox, D::Error> {
+    let text = String::deserialize(input)?;
+    let text = text.trim();
+    let parts = text
+        .strip_suffix('>')
+        .and_then(|text| text.rsplit_once('<'));
+    let (name, address) = parts.unwrap_or(("", text));
+    let name = name.trim().trim_matches('"');
+
+    match address.parse() {
+        Ok(address) if !name.contains(char::is_control) => {
+            let name = (!name.is_empty()).then(|| name.to_owned());
+            Ok(Mailbox::new(name, address))
+        }
+        Ok(_) | Err(_) => Err(de::Error::custom("expected NAME <ADDRESS>, or an address")),
+    }
 }
 
 impl MailConfig {
@@ -56,10 +94,35 @@ impl MailConfig {
         if self.tls == Tls::None && !is_local {
             return Err("the mail server needs TLS, unless it is on this machine");
         }
-        if self.user.is_some() != self.password_file.is_some() {
-            return Err("`user` and `password_file` in [mail] need each other");
+
+        let ways = usize::from(self.password_file.is_some()) + usize::from(self.oauth.is_some());
+        if ways != usize::from(self.user.is_some()) {
+            return Err(
+                "to authenticate, [mail] needs `user`, and `password_file` or [mail.oauth]",
+            );
+        }
+        if let Some(oauth) = &self.oauth
+            && !is_protected(&oauth.token_url)
+        {
+            return Err("`token_url` in [mail.oauth] must use HTTPS");
+        }
+        if let Some(name) = &self.ehlo_name
+            && !(name.is_ascii() && matches!(Host::parse(name), Ok(Host::Domain(_))))
+        {
+            return Err("`ehlo_name` in [mail] must be a host name");
         }
         Ok(())
+    }
+
+    pub(crate) fn resolve_paths(&mut self, dir: &Path) {
+        let mut files = Vec::from_iter(&mut self.password_file);
+        if let Some(oauth) = &mut self.oauth {
+            files.push(&mut oauth.client_secret_file);
+            files.extend(&mut oauth.refresh_token_file);
+        }
+        for file in files {
+            *file = dir.join(&*file);
+        }
     }
 
     pub(super) fn domains(&self) -> Vec<String> {
@@ -127,6 +190,52 @@ mod tests {
             ("server = 'mail.example:587'\nuser = 'me'", false),
         ] {
             assert_eq!(config(text).check().is_ok(), is_valid, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_user_authenticates_in_exactly_one_protected_way() {
+        let oauth = "[oauth]\nclient_id = 'desk'\nclient_secret_file = 'secret'\ntoken_url";
+        for (text, is_valid) in [
+            (format!("user = 'me'\n{oauth} = 'https://a.example'"), true),
+            (format!("user = 'me'\n{oauth} = 'http://a.example'"), false),
+            (format!("{oauth} = 'https://a.example'"), false),
+            (
+                format!("user = 'me'\npassword_file = 'a'\n{oauth} = 'https://a.example'"),
+                false,
+            ),
+            ("ehlo_name = 'desk.a.example'".into(), true),
+            ("ehlo_name = \"a\\r\\nQUIT\"".into(), false),
+        ] {
+            let config = config(&format!("server = 'mail.example:587'\n{text}"));
+            assert_eq!(config.check().is_ok(), is_valid, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_senders_name_can_have_commas_and_brackets() {
+        let read = |text: &str| mailbox(toml::Value::from(text));
+        for (text, name) in [
+            ("desk@a.example", None),
+            ("Works, Ltd <desk@a.example>", Some("Works, Ltd")),
+            ("\"Works, Ltd\" <desk@a.example>", Some("Works, Ltd")),
+            (
+                "Müller (Köln) [Büro] <desk@a.example>",
+                Some("Müller (Köln) [Büro]"),
+            ),
+        ] {
+            let sender = read(text).unwrap();
+            assert_eq!(sender.name.as_deref(), name);
+
+            let message = lettre::Message::builder().from(sender.clone()).to(sender);
+            let message = message.body(String::new()).expect(text);
+            assert_eq!(
+                message.envelope().from().unwrap().to_string(),
+                "desk@a.example"
+            );
+        }
+        for text in ["Desk", "Desk <desk>", "a\r\nBcc: b <desk@a.example>"] {
+            read(text).expect_err(text);
         }
     }
 

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use consortium_outbound::{Connector, root_cause};
-use consortium_util::text_file;
 use hyper::Uri;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
@@ -19,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::oauth::{Oauth, read_secret};
 use super::settings::{MailConfig, Tls};
 
 pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -31,12 +31,13 @@ const QUIT_TIME_MAX: Duration = Duration::from_secs(2);
 const UNKNOWN_RECIPIENT_CODE: &str = "): 5.1.1";
 const MAILBOX_CODES: [&str; 3] = ["): 5.2.1 ", "): 5.2.2 ", "): 4.2.2 "];
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(super) type Failure = Box<dyn Error + Send + Sync>;
 
 pub(super) struct Server<'a> {
     pub(super) config: &'a MailConfig,
     address: Uri,
     connector: Connector,
+    oauth: Option<Oauth<'a>>,
 }
 
 pub(super) struct Connection(AsyncSmtpConnection);
@@ -55,6 +56,7 @@ impl<'a> Server<'a> {
             config,
             address: address.expect("the settings have been checked"),
             connector: Connector::system(),
+            oauth: config.oauth.as_ref().map(Oauth::new),
         }
     }
 
@@ -125,10 +127,11 @@ impl<'a> Server<'a> {
             Tls::Starttls => self.start_tls(socket.into_std()?).await?,
         };
 
-        if let (Some(user), Some(path)) = (&self.config.user, &self.config.password_file) {
-            let password = text_file::read(path, text_file::BYTES_MAX);
-            let password = password.map_err(|error| error.to_string())?;
-            let login = Credentials::new(user.clone(), password.trim().to_owned());
+        let user = self.config.user.as_deref().unwrap_or_default();
+        if let Some(oauth) = &self.oauth {
+            oauth.authenticate(&mut smtp, user).await?;
+        } else if let Some(path) = &self.config.password_file {
+            let login = Credentials::new(user.to_owned(), read_secret(path)?);
             smtp.auth(DEFAULT_MECHANISMS, &login).await?;
         }
 
@@ -153,7 +156,8 @@ impl<'a> Server<'a> {
     }
 
     async fn greet(&self, stream: Box<dyn Stream>) -> Result<AsyncSmtpConnection, Failure> {
-        let name = ClientId::Domain(self.config.from.email.domain().to_owned());
+        let name = self.config.ehlo_name.as_deref();
+        let name = ClientId::Domain(name.unwrap_or(self.config.from.email.domain()).to_owned());
         Ok(AsyncSmtpConnection::connect_with_transport(Box::new(stream), &name).await?)
     }
 }

@@ -5,7 +5,7 @@
 
 mod claims;
 mod tokens;
-mod transport;
+pub(crate) mod transport;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

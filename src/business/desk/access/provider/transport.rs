@@ -17,10 +17,10 @@ use crate::config::is_protected;
 pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-pub(super) struct Transport(Client);
+pub(crate) struct Transport(Client);
 
 impl Transport {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Client::new(
             Connector::system(),
             Proxying::Https,
@@ -28,7 +28,7 @@ impl Transport {
         ))
     }
 
-    pub(super) async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
+    pub(crate) async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
         // The provider's description names the other addresses, which get secrets too.
         if !Url::parse(&request.uri().to_string()).is_ok_and(|url| is_protected(&url)) {
             return Err(io::Error::other("one of its addresses does not use HTTPS"));
@@ -56,12 +56,12 @@ impl<'c> AsyncHttpClient<'c> for Transport {
 }
 
 /// Describes a response with an error status.
-pub(super) fn refusal(response: &HttpResponse) -> String {
+pub(crate) fn refusal(response: &HttpResponse) -> String {
     let text = String::from_utf8_lossy(response.body());
     format!("it has responded with {}: {text:.300}", response.status())
 }
 
-pub(super) fn causes(error: impl Error) -> String {
+pub(crate) fn causes(error: impl Error) -> String {
     let chain = successors(Some(&error as &dyn Error), |error| (*error).source());
     Vec::from_iter(chain.map(ToString::to_string)).join(": ")
 }
