@@ -156,7 +156,7 @@ test("the payer pastes the bill from a spreadsheet, and proposes the order", asy
 
 test("the payee reads the whole order at any width, signs it and applies for payment", async () => {
   await visit("sparks", "inbox", /Waiting for you.*Mason Build Ltd.*£10,000\.00/s);
-  await user.click("Orders\n");
+  await user.click("Orders E1");
   assert.doesNotMatch(await user.sees(/£18\.75.*Signatures/s), /p-[0-9a-f]{12}/);
   await assertWholeTerms();
   await assertAccessible(user, "order");
@@ -242,7 +242,7 @@ test("the payer certifies from the inbox with one input, using only the keyboard
 
 test("the order's page is its account", async () => {
   await user.visit("inbox", /£1,500\.00/);
-  await user.click("Variations\n");
+  await user.click("Variations E1/1");
   await user.click("Accept and sign");
   await user.sees(/the changes took effect/);
 

@@ -261,6 +261,9 @@ test("a partner's text stays text, and its terms can be rejected", async () => {
   await user.click("Reject");
   await user.click("Reject it");
   await user.sees(/It was rejected by north/);
+  await visit("maker", "inbox", /Recently ended.*<img src=x.*Your proposal, rejected by north/s);
+  await assertAccessible(user, "ended");
+  await visit("north", "inbox", /Recently ended/);
 });
 
 test("the delivery's proof verifies after the ledger has stopped", async () => {

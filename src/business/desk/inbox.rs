@@ -12,7 +12,8 @@ use crate::access::rights::Right;
 use crate::access::view::View;
 use crate::actions::open::Task;
 use crate::actions::{constants, show_deadline, task_id};
-use crate::api::{Amount, Inbox, InboxItem, ItemKind};
+use crate::agreements::inbox::Listing;
+use crate::api::{Amount, Inbox, InboxItem, ItemKind, Subject};
 use crate::desk::Desk;
 use crate::json::Json;
 use crate::mirror::current::Current;
@@ -25,12 +26,18 @@ const AMOUNT_BYTES_MAX: usize = 48;
 impl Desk {
     pub(crate) async fn inbox(&self, caller: &Caller, current: Current) -> Result<Inbox, Problem> {
         let book = self.mirror.book();
-        let (mut inbox, proposals) = Box::pin(self.list_agreements(caller, &book)).await?;
+        let Listing {
+            mut inbox,
+            proposals,
+            authors,
+        } = Box::pin(self.list_agreements(caller, &book)).await?;
+        inbox.is_complete = true;
+        inbox.ended = self.list_ended(caller, authors, &book).await?;
         if let Err(problem) = Box::pin(self.add_closings(&mut inbox, caller, &book)).await {
             inbox.problems.insert(lasting(problem)?);
         }
         if caller.is_administrator() {
-            inbox.tasks = self.tasks(&mut inbox.problems).await?;
+            inbox.tasks = self.tasks(caller, &book, &mut inbox.problems).await?;
         }
 
         for space in book.spaces() {
@@ -113,12 +120,15 @@ impl Desk {
             id: task_id(action, &task.key),
             kind: ItemKind::Task,
             title: action.label.clone(),
-            space: Some(space.name.clone()),
-            key: Some(short_key(space, &task.key)),
+            subject: Subject {
+                space: Some(space.name.clone()),
+                key: Some(short_key(space, &task.key)),
+                more_records: 0,
+                parties,
+                amount: amount_of(space, |name| record.field(name)),
+            },
             action: Some(action.name.clone()),
             proposal: None,
-            parties,
-            amount: amount_of(space, |name| record.field(name)),
             since: task.written_us.map(time::write),
             due: deadline.map(show_deadline),
             due_date: deadline.and_then(|due| due.date.clone()),

@@ -58,6 +58,7 @@ pub(crate) enum Shelf {
     /// It has one item, the id of the log that belongs to this store.
     Log = 22,
     Mail = 40,
+    Proposal = 41,
 }
 
 /// The value that is stored under a key.

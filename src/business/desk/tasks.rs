@@ -5,13 +5,16 @@ use std::collections::BTreeSet;
 
 use consortium_blocks::time;
 use consortium_business_procedures::RequestError;
+use consortium_business_procedures::closing::is_voted;
 use consortium_business_procedures::pending::{self, Matter, Pending};
 use consortium_committee::MemberId;
 
+use crate::access::caller::Caller;
+use crate::agreements::closings;
 use crate::api::{Task, TaskKind};
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::spaces::text_of;
+use crate::spaces::{Book, text_of};
 
 /// The command that explains any of these decisions in full.
 const OVERVIEW: &str = "consortium member pending";
@@ -20,13 +23,16 @@ impl Desk {
     /// Returns the tasks, and adds the sources that cannot be read to `problems`.
     pub(crate) async fn tasks(
         &self,
+        caller: &Caller,
+        book: &Book,
         problems: &mut BTreeSet<String>,
     ) -> Result<Vec<Task>, Problem> {
         let pending = Box::pin(self.pending()).await.map_err(Problem::of_read)?;
 
         problems.extend(pending.failures.iter().map(|(_, error)| error.to_string()));
-        let items = pending.items.into_iter();
-        Ok(items.filter_map(|item| task(item.matter)).collect())
+        let matters = pending.items.into_iter().map(|item| item.matter);
+        let matters = matters.filter(|matter| !closings::is_listed(matter, caller, book));
+        Ok(matters.filter_map(task).collect())
     }
 
     async fn pending(&self) -> Result<Pending, RequestError> {
@@ -44,7 +50,6 @@ fn task(matter: Matter) -> Option<Task> {
     let mut details = Vec::new();
 
     let (kind, title, command) = match matter {
-        Matter::Agreement { .. } => return None,
         Matter::Ballot(ballot) => {
             details.extend(ballot.proposer.map(|by| format!("Proposed by {}", by.name)));
             let command = format!("consortium ballot approve {}", ballot.id);
@@ -78,10 +83,17 @@ fn task(matter: Matter) -> Option<Task> {
             let title = format!("Consent to closing {}", text_of(&request.prefix));
             (TaskKind::Closing, title, closing_command(&request.prefix))
         }
-        Matter::Closing(closing) | Matter::Companions(closing) => {
+        Matter::Closing(closing) if is_voted(&closing.closed_by) => {
             let title = format!("Confirm the closing of {}", text_of(&closing.prefix));
             (TaskKind::Closing, title, closing_command(&closing.prefix))
         }
+        Matter::Companions(closing) => {
+            let prefix = text_of(&closing.prefix);
+            let title = format!("Archive the documents and private fields of {prefix}");
+            (TaskKind::Closing, title, closing_command(&closing.prefix))
+        }
+        // After the consent, the member's own job copies and confirms the records.
+        Matter::Closing(_) | Matter::Agreement { .. } => return None,
         Matter::OwnerRequest { prefix, asked_by } => {
             details.push(format!("Asked by {}", asked_by.join(", ")));
             let title = format!("Change the jointly owned space {}", text_of(&prefix));

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use consortium_testing::until_async;
 use reqwest::Method;
 use serde_json::json;
 
@@ -101,6 +102,11 @@ async fn two_companies_hand_over_with_a_private_price_and_a_document() {
         .await;
     let summary = json!(["deliveries: 17", "holder: alice → bob, 600 packs"]);
     assert_eq!(inbox["agreements"][0]["summary"], summary);
+    let item = &inbox["items"][0];
+    assert_eq!(
+        json!([item["space"], item["key"], item["more_records"]]),
+        json!(["deliveries", "17", 600])
+    );
     let path = format!("/v1/agreements/{}", text(&id));
     pharmacist
         .until("/v1/spaces/packs/records", "/count", 600.into())
@@ -319,11 +325,55 @@ async fn two_different_people_approve_what_they_saw() {
         .await
         .unwrap();
     assert_eq!(shown["proposer"]["person_name"], "Pharmacist and Director");
+    assert_eq!(shown["approved_by"], json!(["Pharmacist", "Director"]));
     assert_eq!(
         erp.decide(&sent["id"], "reject").await.unwrap()["state"],
         "rejected"
     );
     assert_eq!(problem(erp.decide(&sent["id"], "accept").await), "closed");
+
+    // The author finds out how each proposal has ended, and only readers of the space see that.
+    let writer = bob.program("writer --write packs");
+    let refused = writer.propose("alice", &to("alice")).await.unwrap();
+    director.decide(&refused["id"], "reject").await.unwrap();
+    let withdrawn = erp.propose("bob", &to("bob")).await.unwrap();
+    erp.decide(&withdrawn["id"], "reject").await.unwrap();
+    let request = json!({"changes": to("alice"), "parties": ["alice"], "lifetime_s": 5});
+    let expired = writer.post("/v1/proposals", &request).await.unwrap();
+    let has_expired = async || {
+        let shown = writer
+            .get(&format!("/v1/agreements/{}", text(&expired["id"])))
+            .await
+            .ok()?;
+        (shown["ending"] == "expired").then_some(())
+    };
+    until_async("the draft's expiry", has_expired).await;
+
+    for (author, proposal, ending, closer) in [
+        (&pharmacist, &sent, "rejected", json!("alice/desk")),
+        (&writer, &refused, "rejected", json!("bob/desk")),
+        (&writer, &expired, "expired", json!(null)),
+        (&erp, &withdrawn, "withdrawn", json!("alice/desk")),
+    ] {
+        let inbox = author.get("/v1/inbox").await.unwrap();
+        let mut all = inbox["ended"].as_array().unwrap().iter();
+        let ended = all
+            .find(|ended| ended["id"] == proposal["id"])
+            .expect(ending);
+        assert_eq!(
+            json!([
+                ended["ending"],
+                ended["closed_by"]["name"],
+                ended["key"],
+                ended["is_own"]
+            ]),
+            json!([ending, closer, "1", true])
+        );
+    }
+    let path = format!("/v1/agreements/{}", text(&withdrawn["id"]));
+    assert_eq!(director.get(&path).await.unwrap()["ending"], "withdrawn");
+    let outsider = bob.program("outsider --read notes");
+    assert_eq!(outsider.get("/v1/inbox").await.unwrap()["ended"], json!([]));
 
     // The terms of a set of several records show no old values, but the digest covers them.
     let lot = [set("packs", &["1", "2"], json!({"holder": "bob"}))];

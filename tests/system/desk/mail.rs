@@ -1,17 +1,22 @@
-//! Email through a real mail server, with both kinds of TLS and a password.
+//! Email through a real mail server, with both kinds of TLS, a password and OAuth.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
 use consortium_testing::until_async;
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use super::sign_in::start_provider;
 use super::world::{Caller, Desk, World, checked, problem, put, text};
+use crate::node::has_node;
 use crate::support::Running;
 
 const RULEBOOK: &str = r#"
 edition = 2
+time_zone = "Australia/Sydney"
 
 [spaces.bills]
 owner = "alice"
@@ -30,21 +35,24 @@ const PYTHON: &str = concat!(
     "/target/servers/mail/bin/python"
 );
 const SERVER: &str = include_str!("mail_server.py");
+const PASSWORD: &str = "password_file = '../../mail.password'\n";
 const PRICE: u64 = 73_737_373;
 const SETTINGS: &str = "/v1/me/email";
 
-fn start_server(world: &World, tls: &str) -> (Running, String) {
+/// `arguments` are those of `mail_server.py`.
+fn start_server(world: &World, arguments: &[&str]) -> (Running, String) {
     let file = world.place.path("mail.port");
     fs::write(&file, "").unwrap();
-    let mut command = world.place.other(Path::new(PYTHON), &["-c", SERVER, tls]);
-    let server = Running(command.spawn().unwrap());
+    let mut command = world.place.other(Path::new(PYTHON), &["-c", SERVER]);
+    let server = Running(command.args(arguments).spawn().unwrap());
 
     let port: u16 = world.place.until("the mail server", || {
         fs::read_to_string(&file).ok()?.parse().ok()
     });
+    let tls = arguments[0];
     let settings = format!(
-        "[mail]\nserver = '127.0.0.1:{port}'\ntls = '{tls}'\nfrom = 'Desk <desk@alice.example>'\n\
-         user = 'desk'\npassword_file = '../../mail.password'\n"
+        "[mail]\nserver = '127.0.0.1:{port}'\ntls = '{tls}'\n\
+         from = 'Alice Works, Ltd <desk@alice.example>'\nuser = 'desk'\n{PASSWORD}"
     );
     (server, settings)
 }
@@ -118,7 +126,7 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     save("mail.crt", &issued.cert.pem());
     save("mail.key", &issued.signing_key.serialize_pem());
-    let (server, settings) = start_server(&world, "starttls");
+    let (server, settings) = start_server(&world, &["starttls"]);
 
     // Neither an unknown certificate nor a wrong password gets through.
     save("mail.password", "wrong");
@@ -145,7 +153,8 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
     desk.link_code("demoted --group readers");
     world.run("alice", "desk sign-out leaver");
     save("mail.password", "hush\n");
-    until_received(&world, "ann", "Due:\r\n- \"Pay\", größe-1, due 2");
+    until_received(&world, "ann", "Due:\r\n- \"Pay\", Bills größe-1, due 2");
+    until_received(&world, "ann", " (Australia/Sydney)\r\n");
     until_metric(&erp, "mail_refused_addresses 1").await;
     until_metric(&erp, "problem{check=\"mail\"} 0").await;
     assert!(text(&gone.get(SETTINGS).await.unwrap()["problem"]).contains("550"));
@@ -165,7 +174,7 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
     subscribe(&gone, "back@alice.example").await.unwrap();
     desk.kill();
 
-    let (_server, settings) = start_server(&world, "implicit");
+    let (_server, settings) = start_server(&world, &["implicit"]);
     let desk = world.desk("alice", &format!("{settings}private_values = true"));
     until_received(&world, "ann", &format!("second, {PRICE} EUR"));
     until_received(&world, "back", "größe-1");
@@ -180,12 +189,25 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
         ann.get(SETTINGS).await.unwrap()["address"],
         "ann@alice.example"
     );
+
+    // A proposer is told of a partner's rejection, but not of their own withdrawal.
+    let withdrawn = ann.propose("bob", &bill("withdrawn")).await.unwrap();
+    ann.decide(&withdrawn["id"], "reject").await.unwrap();
+    let offer = ann.propose("bob", &bill("offer")).await.unwrap();
+    world.run(
+        "bob",
+        &format!("agreement reject {} --as bob", text(&offer["id"])),
+    );
+    let line = format!("Bills offer, with bob, {PRICE} EUR, rejected by bob on 2");
+    until_received(&world, "ann", &line);
+    assert!(!received(&world, "ann").contains("withdrawn by"));
+
     let stopped = checked(ann.request(Method::PUT, SETTINGS).json(&json!({}))).await;
     assert_eq!(stopped.unwrap().get("address"), None);
 }
 
 #[tokio::test]
-async fn a_refusing_relay_fails_the_health_check_but_a_wrong_address_does_not() {
+async fn a_refusing_relay_or_provider_fails_the_health_check_but_a_wrong_address_does_not() {
     if !Path::new(PYTHON).exists() {
         return consortium_testing::skip("aiosmtpd is not installed");
     }
@@ -196,7 +218,7 @@ async fn a_refusing_relay_fails_the_health_check_but_a_wrong_address_does_not() 
     save("roots.pem", &issued.cert.pem());
     save("mail.key", &issued.signing_key.serialize_pem());
     save("mail.password", "hush");
-    let (_server, settings) = start_server(&world, "starttls");
+    let (_server, settings) = start_server(&world, &["starttls"]);
 
     let mut desk = world.desk("alice", &settings.replace("starttls", "implicit"));
     until_logged(&world, "STARTTLS");
@@ -230,5 +252,68 @@ async fn a_refusing_relay_fails_the_health_check_but_a_wrong_address_does_not() 
         fs::remove_file(world.place.path(file)).unwrap();
         until_received(&world, file, "first");
         until_metric(&erp, "problem{check=\"mail\"} 0").await;
+    }
+
+    drop(desk);
+    if has_node("OAuth for email") {
+        tokens_are_renewed_and_stay_out_of_the_log(&world).await;
+    }
+}
+
+async fn tokens_are_renewed_and_stay_out_of_the_log(world: &World) {
+    let save = |name, text: &str| fs::write(world.place.path(name), text).unwrap();
+    let read = |name| fs::read_to_string(world.place.path(name)).unwrap();
+    let (mut provider, issuer) = start_provider("in-token");
+    writeln!(provider.0.stdin.as_mut().unwrap(), "{issuer}/unused").unwrap();
+    let (_server, settings) = start_server(world, &["starttls", &issuer]);
+    let settings = format!(
+        "{}[mail.oauth]\ntoken_url = '{issuer}/token'\nclient_id = 'desk'\n\
+         client_secret_file = '../../client.secret'\n",
+        settings.replace(PASSWORD, "")
+    );
+
+    // The provider refuses a wrong secret, and the server a token without its scope.
+    save("client.secret", "a wrong secret");
+    let mut desk = world.desk("alice", &settings);
+    until_logged(world, "invalid_client");
+    subscriber(&desk, "microsoft", "approvers").await;
+    save("client.secret", "the secret\n");
+    until_logged(world, "credentials invalid");
+    let mut log = read("alice/desk.log");
+    desk.kill();
+
+    let mut desk = world.desk("alice", &format!("{settings}scope = 'mail'"));
+    until_received(world, "microsoft", "first");
+    log += &read("alice/desk.log");
+    desk.kill();
+
+    let http = desk.stranger().http;
+    let consent = http.get(format!("{issuer}/consent")).send().await.unwrap();
+    let refresh_token = consent.text().await.unwrap();
+    save("refresh.token", &refresh_token);
+    let old_tokens = read("mail.tokens");
+    save("mail.tokens", "");
+    let desk = world.desk(
+        "alice",
+        &format!("{settings}refresh_token_file = '../../refresh.token'"),
+    );
+    let erp = desk.program("biller --write *");
+    subscriber(&desk, "google", "approvers").await;
+    until_received(world, "google", "first");
+
+    // The next round comes after half of the token's lifetime.
+    erp.write(&bill("renewed")).await.unwrap();
+    until_received(world, "google", "renewed");
+    let tokens = read("mail.tokens");
+    assert!(BTreeSet::from_iter(tokens.lines()).len() > 1, "{tokens}");
+
+    http.get(format!("{issuer}/outage")).send().await.unwrap();
+    erp.write(&bill("delayed")).await.unwrap();
+    until_metric(&erp, "problem{check=\"mail\"} 1").await;
+
+    log += &read("alice/desk.log");
+    let secrets = ["a wrong secret", "the secret", &refresh_token];
+    for secret in tokens.lines().chain(old_tokens.lines()).chain(secrets) {
+        assert!(!log.contains(secret), "{log}");
     }
 }

@@ -8,6 +8,8 @@
 // After a request for `/outage`, its token endpoint fails while all others still work.
 // A request for `/move/NAME/GROUP` puts a person into only that group.
 // The response to `/logout/TYPE` is a logout token with that type in its header.
+// The response to `/consent` is a refresh token for the scope `mail`. Access tokens for that scope
+// expire within seconds.
 
 import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
@@ -21,6 +23,8 @@ const { default: Provider } = await import(new URL(INSTALLED, import.meta.url).h
 const GROUPS = { dispatcher: ["canteen", "approvers"], pharmacist: ["readers"], cook: ["canteen"] };
 
 const PROFILE = ["name", "nickname", "staff_number", "updated_at", "email", "email_verified"];
+
+const MAIL_TOKEN_SECONDS = 6;
 
 const RSA_KEY = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey;
 const P521_KEY = generateKeyPairSync("ec", { namedCurve: "P-521" }).privateKey;
@@ -47,6 +51,16 @@ function signToken(claims, alg, typ) {
   return `${signed}.${signature.toString("base64url")}`;
 }
 
+/** @param {any} provider @returns {Promise<string>} */
+async function refreshToken(provider) {
+  const holders = { accountId: "postmaster", clientId: "desk" };
+  const grant = new provider.Grant(holders);
+  grant.addOIDCScope("mail");
+  const client = await provider.Client.find("desk");
+  const grantId = await grant.save();
+  return new provider.RefreshToken({ ...holders, client, grantId, scope: "mail" }).save();
+}
+
 const isInToken = process.argv[2] === "in-token";
 const method = isInToken ? "client_secret_post" : "client_secret_basic";
 
@@ -64,22 +78,25 @@ const server = createServer(async (request, response) => {
     const events = { "http://schemas.openid.net/event/backchannel-logout": {} };
     const claims = { iss: issuer, aud: "desk", sub: "nobody", iat: 1, events };
     response.end(signToken(claims, "RS256", request.url.split("/")[2]));
+  } else if (request.url === "/consent") {
+    response.end(await refreshToken(await started));
   } else if (hasOutage && request.url === "/token") {
     response.writeHead(503).end("down");
   } else {
-    (await handler)(request, response);
+    (await started).callback()(request, response);
   }
 });
 await once(server.listen(0, "127.0.0.1"), "listening");
 const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
 const issuer = `http://127.0.0.1:${port}`;
 
-const handler = once(input, "line").then(([callback]) => {
+const started = once(input, "line").then(([callback]) => {
   const provider = new Provider(issuer, {
     clients: [
       {
         client_id: "desk",
         client_secret: "the secret",
+        grant_types: ["authorization_code", "client_credentials", "refresh_token"],
         redirect_uris: [callback],
         backchannel_logout_uri: new URL("/sign-out/back-channel", callback).href,
         backchannel_logout_session_required: true,
@@ -95,7 +112,17 @@ const handler = once(input, "line").then(([callback]) => {
     clientAuthMethods: [method],
     claims: { openid: ["sub"], profile: PROFILE, groups: ["groups", "realm"] },
     conformIdTokenClaims: !isInToken,
-    features: { backchannelLogout: { enabled: true } },
+    scopes: ["openid", "offline_access", "mail"],
+    features: {
+      backchannelLogout: { enabled: true },
+      clientCredentials: { enabled: true },
+      introspection: { enabled: true, allowedPolicy: () => true },
+    },
+    ttl: {
+      ClientCredentials: MAIL_TOKEN_SECONDS,
+      AccessToken: (/** @type {unknown} */ _, /** @type {{scope: string}} */ { scope }) =>
+        scope === "mail" ? MAIL_TOKEN_SECONDS : 3600,
+    },
     // By default, it sends no request to a loopback address, where this test's desk listens.
     fetch: (/** @type {URL} */ url, /** @type {object} */ options) =>
       fetch(url, { ...options, dispatcher: undefined }),
@@ -126,7 +153,7 @@ const handler = once(input, "line").then(([callback]) => {
     // The tokens with the person's details stay as they are, with a single audience.
     if (!isInToken) body.id_token = reissue(body.id_token);
   });
-  return provider.callback();
+  return provider;
 });
 
 input.on("close", () => process.exit());

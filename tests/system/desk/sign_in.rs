@@ -105,13 +105,8 @@ impl Browser {
     }
 }
 
-/// Starts a provider, and a desk that uses it.
-fn with_provider<'w>(
-    world: &'w World,
-    mode: &str,
-    settings: &str,
-    claims: &str,
-) -> (Running, Desk<'w>) {
+/// Starts a provider, and returns its address. It waits for the desk's callback on its input.
+pub(super) fn start_provider(mode: &str) -> (Running, String) {
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/system/desk/provider.mjs"
@@ -126,14 +121,23 @@ fn with_provider<'w>(
     let mut output = BufReader::new(provider.0.stdout.as_mut().unwrap());
     output.read_line(&mut issuer).unwrap();
     assert!(issuer.starts_with("http"), "./test installs oidc-provider");
+    (provider, issuer.trim().to_owned())
+}
 
+/// Starts a provider, and a desk that uses it.
+fn with_provider<'w>(
+    world: &'w World,
+    mode: &str,
+    settings: &str,
+    claims: &str,
+) -> (Running, Desk<'w>) {
+    let (mut provider, issuer) = start_provider(mode);
     fs::write(world.place.path("client.secret"), "the secret\n").unwrap();
     let desk = world.desk(
         "alice",
         &format!(
-            "{settings}\n[provider]\nissuer = '{}'\nclient_id = 'desk'\n\
-             scopes = ['profile', 'groups']\nclient_secret_file = '../../client.secret'\n{claims}",
-            issuer.trim()
+            "{settings}\n[provider]\nissuer = '{issuer}'\nclient_id = 'desk'\n\
+             scopes = ['profile', 'groups']\nclient_secret_file = '../../client.secret'\n{claims}"
         ),
     );
     writeln!(

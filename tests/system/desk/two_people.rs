@@ -2,13 +2,28 @@
 
 use serde_json::{Value, json};
 
-use super::world::{World, pack, problem, put, set, text};
+use super::world::{Desk, RULEBOOK, World, pack, problem, put, set, text};
 
 const SETTINGS: &str = "
     [two_people_for]
     people = {}
+    bills = {}
+    fines = {}
     salaries = { field = 'cents', above = 100 }
     deliveries = { field = 'price', above = '99.50' }";
+
+const MORE_SPACES: &str = "
+[spaces.bills]
+owner = 'alice'
+amount = 'sum'
+fields = { sum = 'integer', paid = 'boolean' }
+actions.pay = { by = ['alice'], when = '!paid', sets.paid = true }
+[spaces.fines]
+owner = 'alice'
+forgettable = true
+amount = 'sum'
+fields = { sum = 'integer' }
+";
 
 fn salary(key: &str, version: u64, cents: i64) -> Value {
     put("salaries", key, version, json!({"cents": cents}))
@@ -16,7 +31,7 @@ fn salary(key: &str, version: u64, cents: i64) -> Value {
 
 #[tokio::test]
 async fn a_change_above_the_limit_waits_for_two_people() {
-    let world = World::new();
+    let world = World::with_rulebook(&format!("{RULEBOOK}{MORE_SPACES}"));
     let desk = world.desk("alice", SETTINGS);
     let erp = desk.program("erp --write * --approve *");
     erp.write(&[salary("a", 0, 50), pack("1")]).await.unwrap();
@@ -86,4 +101,47 @@ async fn a_change_above_the_limit_waits_for_two_people() {
         .await
         .unwrap();
     assert_eq!(kept["terms"], json!([]));
+
+    let ended = erp.get("/v1/inbox").await.unwrap()["ended"][0].take();
+    assert_eq!(
+        json!([
+            ended["id"],
+            ended["ending"],
+            ended["closed_by"]["person_name"]
+        ]),
+        json!([id, "executed", "First and Second"])
+    );
+
+    a_task_gets_one_draft_that_names_its_record(&world, &desk).await;
+}
+
+async fn a_task_gets_one_draft_that_names_its_record(world: &World, desk: &Desk<'_>) {
+    world.run(
+        "alice",
+        r#"submit put bills/7 {"sum":120,"paid":false} --as alice"#,
+    );
+    let first = desk.person("First --group approvers").await;
+    let second = desk.person("Second --group approvers").await;
+    let path = "/v1/spaces/bills/actions/pay";
+    let request = json!({"key": "7", "version": 1});
+    let payment = first.post(path, &request).await.unwrap();
+    assert_eq!(problem(second.post(path, &request).await), "changed");
+
+    // What has ended keeps no amount that can be erased.
+    let request = json!({"changes": [put("fines", "8", 0, json!({"sum": 35}))], "parties": []});
+    let fine = first.post("/v1/proposals", &request).await.unwrap();
+    for (draft, shown, kept) in [
+        (payment, json!(["7", "120"]), json!(["7", "120"])),
+        (fine, json!(["8", "35"]), json!(["8", null])),
+    ] {
+        let subject_in = async |list: &str| {
+            let inbox = second.get("/v1/inbox").await.unwrap();
+            let mut all = inbox[list].as_array().unwrap().iter();
+            let entry = all.find(|entry| entry["id"] == draft["id"]).expect(list);
+            json!([entry["key"], entry["amount"]["value"]])
+        };
+        assert_eq!(subject_in("items").await, shown);
+        second.decide(&draft["id"], "reject").await.unwrap();
+        assert_eq!(subject_in("ended").await, kept);
+    }
 }

@@ -16,6 +16,7 @@ pub(crate) mod premises;
 pub(crate) mod scan;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use consortium_blocks::time;
 use consortium_crypto::{Digest, sha256};
@@ -153,13 +154,9 @@ impl Desk {
 
         // A new record has no version that would stop a second agreement for the same task. This
         // comes first, because the agreement could execute between the two checks.
-        if prepared.action.is_task && prepared.action.reference.is_some() {
-            let (_, pending) = Box::pin(self.list_agreements(caller, &book)).await?;
-            if pending.contains_key(&task_id(prepared.action, &key)) {
-                let message = "this task already has a draft or an agreement that waits for a \
-                               signature, so withdraw that first";
-                return Err(book.locate(Code::Changed.because(message), &key));
-            }
+        if prepared.action.reference.is_some() {
+            self.require_unproposed(caller, prepared.action, &key, &book)
+                .await?;
         }
 
         let row = Row::of(entry, prepared.space);
@@ -179,6 +176,27 @@ impl Desk {
             return Err(book.locate(Code::Changed.because(message), &key));
         }
         Box::pin(self.dry_run(caller, &prepared.changes)).await
+    }
+
+    /// Fails if `action` is a task that one of our drafts or agreements would perform.
+    async fn require_unproposed(
+        &self,
+        caller: &Caller,
+        action: &Action,
+        key: &[u8],
+        book: &Arc<Book>,
+    ) -> Result<(), Problem> {
+        if !action.is_task {
+            return Ok(());
+        }
+
+        let listing = Box::pin(self.list_agreements(caller, book)).await?;
+        if listing.proposals.contains_key(&task_id(action, key)) {
+            let message = "this task already has a draft or an agreement that waits for a \
+                           signature, so approve or withdraw that in the inbox";
+            return Err(book.locate(Code::Changed.because(message), key));
+        }
+        Ok(())
     }
 
     /// Writes the action's change, or proposes it if it needs a partner or a second person.
@@ -235,6 +253,14 @@ impl Desk {
 
             match problem {
                 Some(problem) if lacks_only_signatures(&problem) => {
+                    // A second proposal to change the record could only fail after the first.
+                    if action.reference.is_none()
+                        && let Err(twice) =
+                            self.require_unproposed(caller, action, &key, &book).await
+                        && !self.is_signed(ticket.ledger_id).await?
+                    {
+                        return Err(twice);
+                    }
                     let names = problem.place.partners.iter();
                     parties.extend(names.flat_map(|name| name.parse::<Who>()));
                 }

@@ -9,7 +9,7 @@ use consortium_crypto::Digest;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::case::{RETENTION, awaits_approval_of, may, may_approve};
+use super::case::{RETENTION, may};
 use super::people_of;
 use super::two_people::require_known;
 use crate::access::caller::{Caller, Identity};
@@ -42,10 +42,41 @@ struct Saved {
     lapsed: Option<IgnoredAny>,
 }
 
+/// Returns whether `caller` can be one of the `needed` approvers.
+pub(super) fn may_approve(
+    caller: &Caller,
+    book: &Book,
+    spaces: &BTreeSet<String>,
+    needed: usize,
+) -> bool {
+    (caller.is_person() || needed == 1) && may(caller, Right::Approve, book, spaces)
+}
+
 impl Approvals {
+    /// Returns whether `caller` can approve now. Once the approvals are complete, anybody with the
+    /// right can make the desk try again to sign.
+    pub(super) fn awaits(
+        &self,
+        caller: &Caller,
+        book: &Book,
+        spaces: &BTreeSet<String>,
+        needed: usize,
+    ) -> bool {
+        may_approve(caller, book, spaces, needed) && (self.by.len() >= needed || !self.has(caller))
+    }
+
+    fn has(&self, caller: &Caller) -> bool {
+        let is_caller = |approver: &Caller| approver.identity.subject == caller.identity.subject;
+        self.by.iter().any(is_caller)
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.by.iter().map(|person| person.name.clone()).collect()
+    }
+
     /// Adds the caller's approval, unless they have given it or the `needed` number is reached.
     pub(super) fn add(&mut self, caller: &Caller, needed: usize) {
-        if self.by.len() >= needed || !awaits_approval_of(caller, &self.by, needed) {
+        if self.by.len() >= needed || self.has(caller) {
             return;
         }
 

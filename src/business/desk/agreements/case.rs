@@ -23,7 +23,7 @@ use super::present::READS_AT_ONCE;
 use crate::access::caller::{Caller, Identity};
 use crate::access::rights::Right;
 use crate::actions::premises::may_be_premise;
-use crate::api::AgreementState as State;
+use crate::api::{AgreementState as State, Ending};
 use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
@@ -34,8 +34,9 @@ use crate::writes::journal::outcome_unknown;
 
 /// This is as long as an agreement can stay open.
 pub(super) const RETENTION: Duration = Duration::from_secs(90 * 86_400);
-/// This is as long as the request that made a draft can be repeated.
-const DECIDED_RETENTION: Duration = Duration::from_secs(7 * 86_400);
+/// How long the inbox lists what has ended. This outlasts the longest interval between a person's
+/// emails, and the time for which the request that made a draft can be repeated.
+pub(super) const DECIDED_RETENTION: Duration = Duration::from_secs(14 * 86_400);
 /// How many versions of a draft's record are searched for an erasure.
 const SEARCHED_VERSIONS_MAX: u16 = 100;
 
@@ -96,6 +97,8 @@ pub(crate) enum Stage {
     },
     Written,
     Rejected,
+    /// Its author has rejected it.
+    Withdrawn,
     /// It may have been signed, for example by another desk, so it must never be sent again.
     Unknown,
 }
@@ -154,12 +157,34 @@ impl Case {
     pub(crate) fn state(&self) -> State {
         let stage = self.draft.as_ref().map(|draft| &draft.stage);
         match (stage, self.sealed.state_at(self.now_s * 1_000_000)) {
-            (Some(Stage::Rejected), _) | (_, AgreementState::Rejected) => State::Rejected,
+            (Some(Stage::Rejected | Stage::Withdrawn), _) | (_, AgreementState::Rejected) => {
+                State::Rejected
+            }
             (Some(Stage::Written), _) | (_, AgreementState::Executed) => State::Executed,
             (Some(_), AgreementState::Open) => State::Draft,
             (None, AgreementState::Open) => State::Open,
             (_, _) => State::Expired,
         }
+    }
+
+    pub(super) fn ending(&self) -> Option<Ending> {
+        match self.state() {
+            State::Draft | State::Open => None,
+            State::Executed => Some(Ending::Executed),
+            State::Expired => Some(Ending::Expired),
+            State::Rejected if self.is_withdrawn() => Some(Ending::Withdrawn),
+            State::Rejected => Some(Ending::Rejected),
+        }
+    }
+
+    fn is_withdrawn(&self) -> bool {
+        let Some(closed_by) = &self.sealed.closed_by else {
+            return matches!(&self.draft, Some(draft) if draft.stage == Stage::Withdrawn);
+        };
+
+        // A member can withdraw for its client.
+        let proposer = self.sealed.proposer.signer.as_deref().unwrap_or_default();
+        [Some(proposer), proposer.split('/').next()].contains(&closed_by.signer.as_deref())
     }
 
     /// Returns the time from its loading until its deadline.
@@ -176,23 +201,6 @@ impl Case {
 /// Returns whether `caller` has `right` in each of the `spaces`.
 pub(crate) fn may(caller: &Caller, right: Right, book: &Book, spaces: &BTreeSet<String>) -> bool {
     spaces.iter().all(|name| caller.may(right, book, name))
-}
-
-/// Returns whether `caller` can be one of the `needed` approvers.
-pub(super) fn may_approve(
-    caller: &Caller,
-    book: &Book,
-    spaces: &BTreeSet<String>,
-    needed: usize,
-) -> bool {
-    (caller.is_person() || needed == 1) && may(caller, Right::Approve, book, spaces)
-}
-
-/// Returns whether `caller` could add to the approvals. Once they are complete, anybody can make
-/// the desk try again to sign.
-pub(super) fn awaits_approval_of(caller: &Caller, approved: &[Caller], needed: usize) -> bool {
-    let is_other = |approver: &Caller| approver.identity.subject != caller.identity.subject;
-    approved.len() >= needed || approved.iter().all(is_other)
 }
 
 impl Desk {
@@ -212,7 +220,11 @@ impl Desk {
             match draft.stage {
                 Stage::Sent { id: sent } => id = sent,
                 Stage::Unknown => return Err(outcome_unknown()),
-                Stage::Waiting | Stage::Sending { .. } | Stage::Written | Stage::Rejected => {
+                Stage::Waiting
+                | Stage::Sending { .. }
+                | Stage::Written
+                | Stage::Rejected
+                | Stage::Withdrawn => {
                     let mut case = self.case_of_draft(draft, book)?;
                     Box::pin(self.hide_if_erased(&mut case, book)).await?;
                     return Ok(Some(case));
@@ -442,7 +454,7 @@ impl Desk {
             // The terms may have a value that is erased later.
             Stage::Sent { .. } | Stage::Unknown => decided.operation.clear(),
             Stage::Written => self.drop_terms(&mut decided)?,
-            Stage::Rejected => {}
+            Stage::Rejected | Stage::Withdrawn => {}
         }
 
         store
@@ -469,6 +481,25 @@ impl Desk {
             .iter()
             .filter(|party| self.answers_for(&party.who));
         !is_proposer && ours.any(|party| party.acceptance.as_ref().is_none_or(has_lapsed))
+    }
+
+    pub(super) fn is_our_turn(&self, case: &Case) -> bool {
+        case.is_undecided() && (case.draft.is_some() || self.is_awaited(&case.sealed))
+    }
+
+    /// Returns the proposal or the acceptance that the desk's key has signed.
+    pub(super) fn own_stamp<'a>(&self, agreement: &'a Agreement) -> Option<&'a Stamp> {
+        let acceptances = agreement.parties.iter().flat_map(|party| &party.acceptance);
+        let mut stamps = acceptances.chain([&agreement.proposer]);
+        stamps.find(|stamp| stamp.client == self.client.public())
+    }
+
+    /// Returns the person who has proposed `agreement`, if they have done so with the desk's key.
+    pub(super) fn author_of(&self, agreement: &Agreement) -> Option<String> {
+        if agreement.proposer.client != self.client.public() {
+            return None;
+        }
+        agreement.proposer.person.clone()
     }
 
     /// Returns whether `caller` may reject the agreement, or withdraw it if it is ours. Both take

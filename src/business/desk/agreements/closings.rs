@@ -14,10 +14,9 @@ use consortium_crypto::{Digest, sha256};
 use consortium_records::{Operation, Stamp};
 use tokio::sync::Mutex;
 
-use super::case::{awaits_approval_of, may_approve};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
-use crate::api::{self, ClosingDecided, ClosingEffect, Inbox, InboxItem, ItemKind};
+use crate::api::{self, ClosingDecided, ClosingEffect, Inbox, InboxItem, ItemKind, Subject};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
@@ -43,19 +42,18 @@ struct Waiting {
     asked_by: Stamp,
     /// The digest that a consent names.
     contents: Digest,
-    is_frozen: bool,
+    /// A closing that the members have voted for does not expire, and cannot be declined.
     expires_us: Option<u64>,
 }
 
 impl Waiting {
     /// Returns `None` if no person has to decide, or the records are still being examined.
-    fn of(matter: Matter) -> Option<Self> {
+    fn of(matter: &Matter) -> Option<Self> {
         if let Matter::ClosingRequest(request) = matter {
             return Some(Self {
                 contents: request.contents()?,
-                prefix: request.prefix,
-                asked_by: request.requested_by,
-                is_frozen: false,
+                prefix: request.prefix.clone(),
+                asked_by: request.requested_by.clone(),
                 expires_us: Some(request.expires_us),
             });
         }
@@ -67,9 +65,8 @@ impl Waiting {
         }
         Some(Self {
             contents: closing.content?,
-            prefix: closing.prefix,
-            asked_by: closing.closed_by,
-            is_frozen: true,
+            prefix: closing.prefix.clone(),
+            asked_by: closing.closed_by.clone(),
             expires_us: None,
         })
     }
@@ -97,12 +94,13 @@ impl Waiting {
             id: shown.id,
             kind: ItemKind::Closing,
             title,
-            space: Some(shown.space.clone()),
-            key: None,
+            subject: Subject {
+                space: Some(shown.space.clone()),
+                parties: BTreeSet::from_iter(partner.map(str::to_owned)),
+                ..Subject::default()
+            },
             action: None,
             proposal: None,
-            parties: BTreeSet::from_iter(partner.map(str::to_owned)),
-            amount: None,
             since: Some(time::write(self.asked_by.time_us)),
             due: self.expires_us.map(time::write),
             due_date: None,
@@ -121,6 +119,11 @@ impl Waiting {
     }
 }
 
+/// Returns whether `matter` is a closing that the caller can decide at the desk.
+pub(crate) fn is_listed(matter: &Matter, caller: &Caller, book: &Book) -> bool {
+    Waiting::of(matter).is_some_and(|closing| closing.is_for(caller, book))
+}
+
 impl Desk {
     pub(crate) async fn add_closings(
         &self,
@@ -132,16 +135,15 @@ impl Desk {
             let space = book.name_for(&closing.prefix).to_owned();
             let spaces = BTreeSet::from([space.clone()]);
             let needed = self.approvers_max(&space, book);
-            let approvers = self.approvals(&closing.id(), book, &spaces)?.by;
+            let approvals = self.approvals(&closing.id(), book, &spaces)?;
             let shown = api::Closing {
                 id: closing.id(),
                 space,
                 prefix: book.short_key(&closing.prefix),
                 asked_by: closing.asked_by.signer.clone(),
-                may_decide: may_approve(caller, book, &spaces, needed)
-                    && awaits_approval_of(caller, &approvers, needed),
-                may_decline: !closing.is_frozen,
-                approved_by: approvers.into_iter().map(|person| person.name).collect(),
+                may_decide: approvals.awaits(caller, book, &spaces, needed),
+                may_decline: closing.expires_us.is_some(),
+                approved_by: approvals.names(),
             };
             inbox.items.push(closing.to_item(&shown, &self.company));
             inbox.closings.push(shown);
@@ -204,7 +206,7 @@ impl Desk {
     ) -> Result<ClosingDecided, Problem> {
         let book = self.mirror.book();
         let closing = self.find_closing(caller, &book, id).await?;
-        if closing.is_frozen {
+        if closing.expires_us.is_none() {
             return Err(Code::Closed.because("the members have voted for this closing"));
         }
 
@@ -287,7 +289,7 @@ impl Desk {
                 self.company.clone(),
             )];
             let items = pending::closings(&self.ledger, &own).await?.into_iter();
-            all.extend(items.filter_map(|item| Waiting::of(item.matter)));
+            all.extend(items.filter_map(|item| Waiting::of(&item.matter)));
         }
 
         *self.waiting_closings.0.lock().await = Some(Cached {

@@ -13,11 +13,12 @@ use consortium_crypto::{Digest, sha256};
 use consortium_records::{Operation, Proposal, Update, Who};
 use tokio::time::sleep;
 
-use super::case::{Draft, Stage, may_approve};
+use super::approvals::may_approve;
+use super::case::{Draft, Stage};
 use super::{decided, people_of};
 use crate::access::caller::Caller;
 use crate::actions::premises::Premises;
-use crate::api::{self, AgreementState as State, Decided};
+use crate::api::{self, AgreementState as State, Decided, Ending};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
@@ -155,6 +156,7 @@ impl Desk {
             self.require_unsent(&draft).await?;
             self.confirm(author)?;
             self.save_draft(&draft).await?;
+            self.follow(draft.id, &draft.author.person).await?;
         }
 
         if !is_approver {
@@ -272,8 +274,16 @@ impl Desk {
         });
 
         let (stage, result) = match sent.await {
-            Ok(Some(id)) => (Stage::Sent { id }, decided(id, State::Open, 0)),
-            Ok(None) => (Stage::Written, decided(draft.id, State::Executed, 0)),
+            Ok(Some(id)) => {
+                self.follow(id, &draft.author.person).await?;
+                (Stage::Sent { id }, decided(id, State::Open, 0))
+            }
+            Ok(None) => {
+                let case = self.case_of_draft(draft.clone(), book)?;
+                self.note_ending(&case, Ending::Executed, &people, book)
+                    .await?;
+                (Stage::Written, decided(draft.id, State::Executed, 0))
+            }
             Err(failure) => {
                 return Err(self
                     .note_failure(draft, failure, seconds_left.is_some())

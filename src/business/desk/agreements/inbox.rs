@@ -16,23 +16,25 @@ use consortium_blocks::time;
 use consortium_business_procedures::agreements::query;
 use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
-use consortium_records::{Agreement, AgreementState, Condition, Stamp, Who, record_of_part};
+use consortium_records::{Agreement, AgreementState, Condition, Who, record_of_part};
 use consortium_rulebook::Space;
 use futures_util::{StreamExt, stream};
 
-use super::case::{Case, Draft, awaits_approval_of, may, may_approve};
+use super::case::{Case, Draft, may};
+use super::ended::Authors;
+use super::subject::Topic;
 use super::terms::outline;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
-use crate::api::{self, AgreementSummary, Amount, Inbox, InboxItem, ItemKind, Signer};
+use crate::api::{self, AgreementSummary, Inbox, InboxItem, ItemKind};
 use crate::desk::Desk;
-use crate::inbox::{amount_of, lasting, tasks_performed_by};
+use crate::inbox::{lasting, tasks_performed_by};
 use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::Book;
 use crate::store::Shelf;
 
-const LOADS_AT_ONCE: usize = 8;
+pub(super) const LOADS_AT_ONCE: usize = 8;
 /// How long the desk waits before it tries again to open terms, for which it may get a key.
 const HIDDEN_RETENTION: Duration = Duration::from_secs(10);
 /// Terms with more keys are tried only when somebody opens them.
@@ -54,8 +56,18 @@ struct Gist {
     is_small: bool,
     /// The ids of the tasks that it would perform.
     tasks: Vec<Digest>,
-    /// The key of its only record with an amount, and the amount if the terms have it.
-    amount: Option<(Bytes, Option<Amount>)>,
+    topic: Topic,
+}
+
+/// The undecided agreements and drafts.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// It lacks the tasks, the closings and what has ended.
+    pub(crate) inbox: Inbox,
+    /// Our draft or agreement for each id of a task.
+    pub(crate) proposals: BTreeMap<Digest, Digest>,
+    /// It includes those that the caller may not read.
+    pub(crate) authors: Authors,
 }
 
 /// The gists of the open agreements, with the rulebook by which their spaces were named.
@@ -69,23 +81,17 @@ struct Cached {
 }
 
 impl Gist {
-    fn of(case: &Case, approvers: usize, book: &Book) -> Self {
+    fn of(case: &Case, approvers: usize, own_company: &str, book: &Book) -> Self {
         let lines = match &case.opened {
             Ok(opened) => outline(opened, book),
             Err(_) => vec!["The terms cannot be shown".into()],
         };
 
         let mut tasks = Vec::new();
-        let mut amounts = Vec::new();
-        for (key, value) in case
-            .opened
-            .iter()
-            .flat_map(|opened| opened.outline().into_owned().changes)
-        {
-            let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
-            tasks.extend(tasks_performed_by(&key, &fields, book));
-            if let Some(space) = book.space_of(&key).filter(|space| space.amount.is_some()) {
-                amounts.push((key, amount_of(space, |name| fields.get(name))));
+        if let Ok(opened) = &case.opened {
+            for (key, value) in &opened.outline().changes {
+                let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
+                tasks.extend(tasks_performed_by(key, &fields, book));
             }
         }
 
@@ -103,11 +109,7 @@ impl Gist {
             made_at: Instant::now(),
             is_small: all.changes.len() + all.conditions.len() <= TRIED_KEYS_MAX,
             tasks,
-            amount: if amounts.len() == 1 {
-                amounts.pop()
-            } else {
-                None
-            },
+            topic: Topic::of(case, own_company, book),
         }
     }
 }
@@ -139,12 +141,11 @@ impl Gists {
 }
 
 impl Desk {
-    /// Returns the inbox without the actions, and our draft or agreement for each id of a task.
     pub(crate) async fn list_agreements(
         &self,
         caller: &Caller,
         book: &Arc<Book>,
-    ) -> Result<(Inbox, BTreeMap<Digest, Digest>), Problem> {
+    ) -> Result<Listing, Problem> {
         let open = self.open_agreements().await.map_err(Problem::of_read)?;
         let known = self.gists.retain(&open, book);
 
@@ -157,30 +158,37 @@ impl Desk {
             };
 
             let approvers = self.approvers_needed(&case, book).await?;
-            let gist = Arc::new(Gist::of(&case, approvers, book));
+            let gist = Arc::new(Gist::of(&case, approvers, &self.company, book));
             self.gists.insert(id, &gist, book);
             Ok::<_, Problem>(Some(gist))
         };
         let gists = stream::iter(&open).map(|agreement| gist_of(agreement.id));
         let gists: Vec<_> = gists.buffered(LOADS_AT_ONCE).collect().await;
 
+        let mut listing = Listing::default();
+        let Listing {
+            inbox,
+            proposals,
+            authors,
+        } = &mut listing;
         let mut listed = Vec::new();
-        let mut problems = BTreeSet::new();
         for (agreement, gist) in open.into_iter().zip(gists) {
+            authors.insert(agreement.id, self.author_of(&agreement));
             match gist {
                 Ok(gist) => listed.extend(gist.map(|gist| (agreement, gist))),
-                Err(problem) => drop(problems.insert(lasting(problem)?)),
+                Err(problem) => drop(inbox.problems.insert(lasting(problem)?)),
             }
         }
 
         for mut case in self.open_drafts(book)? {
+            authors.insert(case.sealed.id, self.author_of(&case.sealed));
             if let Err(problem) = Box::pin(self.hide_if_erased(&mut case, book)).await {
-                problems.insert(lasting(problem)?);
+                inbox.problems.insert(lasting(problem)?);
                 continue;
             }
 
             let approvers = self.approvers_needed(&case, book).await?;
-            let gist = Gist::of(&case, approvers, book);
+            let gist = Gist::of(&case, approvers, &self.company, book);
             listed.push((case.sealed, Arc::new(gist)));
         }
 
@@ -188,10 +196,6 @@ impl Desk {
         let ids = small.map(|(agreement, _)| agreement.id).collect();
         self.refresh_obstacles(&ids, book).await;
 
-        let mut items = Vec::new();
-        let mut waiting = Vec::new();
-        let mut sent = Vec::new();
-        let mut proposals = BTreeMap::new();
         for (agreement, gist) in &listed {
             let is_draft = gist.state == api::AgreementState::Draft;
             let is_our_turn = is_draft || self.is_awaited(agreement);
@@ -203,24 +207,13 @@ impl Desk {
                 proposals.extend(gist.tasks.iter().map(|task| (*task, agreement.id)));
             }
             if is_our_turn {
-                items.push(item_of(&summary, agreement, book));
-                waiting.push(summary);
+                inbox.items.push(item_of(&summary, agreement, gist, book));
+                inbox.agreements.push(summary);
             } else {
-                sent.push(summary);
+                inbox.sent.push(summary);
             }
         }
-
-        let inbox = Inbox {
-            items,
-            items_left_out: 0,
-            is_complete: true,
-            agreements: waiting,
-            sent,
-            closings: Vec::new(),
-            tasks: Vec::new(),
-            problems,
-        };
-        Ok((inbox, proposals))
+        Ok(listing)
     }
 
     pub(crate) fn open_drafts(&self, book: &Book) -> Result<Vec<Case>, Problem> {
@@ -240,11 +233,6 @@ impl Desk {
         }
         cases.retain(Case::is_undecided);
         Ok(cases)
-    }
-
-    pub(crate) fn show_stamp(&self, stamp: &Stamp) -> Signer {
-        let name = stamp.signer.as_deref().unwrap_or_default();
-        self.show_signer(name, stamp.person.as_deref())
     }
 
     /// Returns the company's open agreements, oldest first.
@@ -280,30 +268,23 @@ impl Desk {
                 is_older && !row.has_erasure() && !row.follows_erasure
             })
         };
-        let mut amount = None;
-        let summary = if gist.copied_keys.iter().all(is_intact) {
-            amount = self.amount_in(gist, book);
-            gist.lines.clone()
+        let (subject, summary) = if gist.copied_keys.iter().all(is_intact) {
+            (gist.topic.subject(&self.mirror, book), gist.lines.clone())
         } else {
-            vec!["A record may have been changed or erased, so open the agreement".to_owned()]
+            let advice = "A record may have been changed or erased, so open the agreement";
+            let subject = gist.topic.lasting_subject(&self.mirror, book);
+            (subject, vec![advice.to_owned()])
         };
-
-        let names = agreement.parties.iter().map(|party| party.who.to_string());
-        let names = names.chain(agreement.proposer.signer.clone());
-        let mut parties =
-            BTreeSet::from_iter(names.filter_map(|name| name.split('/').next().map(str::to_owned)));
-        parties.remove(&self.company);
 
         let mut obstacle = None;
         if may(caller, Right::SeeVerdicts, book, &gist.spaces) {
             obstacle = self.obstacles.of(&agreement.id);
         }
 
-        let approved = self.approvals(&agreement.id, book, &gist.spaces)?.by;
+        let approvals = self.approvals(&agreement.id, book, &gist.spaces)?;
         let may_decide = is_our_turn
             && !gist.is_hidden
-            && may_approve(caller, book, &gist.spaces, gist.approvers)
-            && awaits_approval_of(caller, &approved, gist.approvers);
+            && approvals.awaits(caller, book, &gist.spaces, gist.approvers);
         Ok(Some(AgreementSummary {
             id: agreement.id,
             state: gist.state,
@@ -313,27 +294,21 @@ impl Desk {
             deadline: time::write(agreement.deadline_us),
             spaces: gist.spaces.clone(),
             summary,
-            parties,
-            amount,
+            subject,
             obstacle,
             waiting_for: agreement.missing().map(Who::to_string).collect(),
             may_decide,
-            approved_by: approved.into_iter().map(|approver| approver.name).collect(),
+            approved_by: approvals.names(),
         }))
-    }
-
-    /// Our own draft that leaves the amount as it is, such as a payment, shows the present one.
-    fn amount_in(&self, gist: &Gist, book: &Book) -> Option<Amount> {
-        let (key, stated) = gist.amount.as_ref()?;
-        if stated.is_some() || gist.state != api::AgreementState::Draft {
-            return stated.clone();
-        }
-        let row = self.mirror.last_known_row(key)?;
-        amount_of(book.space_of(key)?, |name| row.fields()?.get(name))
     }
 }
 
-fn item_of(summary: &AgreementSummary, agreement: &Agreement, book: &Book) -> InboxItem {
+fn item_of(
+    summary: &AgreementSummary,
+    agreement: &Agreement,
+    gist: &Gist,
+    book: &Book,
+) -> InboxItem {
     let is_draft = summary.state == api::AgreementState::Draft;
     let title_of = |name: &String| {
         book.named(name)
@@ -348,19 +323,16 @@ fn item_of(summary: &AgreementSummary, agreement: &Agreement, book: &Book) -> In
             ItemKind::Agreement
         },
         title: summary.title.clone().unwrap_or(spaces),
-        space: None,
-        key: None,
+        subject: summary.subject.clone(),
         action: None,
         proposal: None,
-        parties: summary.parties.clone(),
-        amount: summary.amount.clone(),
         since: Some(summary.proposed.clone()),
         due: Some(summary.deadline.clone()),
         due_date: None,
         due_s: Some((agreement.deadline_us / 1_000_000).cast_signed()),
         obstacle: summary.obstacle.clone(),
         may_act: summary.may_decide,
-        is_private: is_draft,
+        is_private: is_draft || gist.topic.is_key_private,
     }
 }
 

@@ -8,17 +8,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use consortium_business_procedures::prospects::Prospects;
+use consortium_client::unstable::Acceptance;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_records::{Agreement, Operation, Query, Who};
+use consortium_records::{Agreement, Operation, Query, Update, Who};
 use consortium_rulebook::PrivateRule;
 use futures_util::future::join_all;
 
 use super::case::{Case, Stage};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
+use crate::review::unreadable;
 use crate::spaces::Book;
-use crate::writes::plan::{encode, proposal_of, proposed_terms, terms_of};
+use crate::writes::plan::{check_types, encode, proposal_of, proposed_terms, terms_of};
 use crate::writes::rejection::{self, PROPOSE_AGAIN};
 use crate::writes::trial::TRIAL_SECONDS;
 
@@ -86,6 +88,55 @@ impl Desk {
         let sequence = self.mirror.last_known().next_sequence;
         let due = self.obstacles.take_turns(open, sequence);
         join_all(due.iter().map(|id| Box::pin(refresh(*id)))).await;
+    }
+
+    /// Like [`Desk::check_terms`], but does not blame the proposer for what the desk cannot read.
+    pub(super) async fn check_acceptable(
+        &self,
+        case: &Case,
+    ) -> Result<Option<Acceptance>, Problem> {
+        let mut problem = match Box::pin(self.check_terms(case)).await {
+            Err(problem) if case.draft.is_none() && !problem.code.is_inconclusive() => problem,
+            outcome => return outcome,
+        };
+
+        let book = self.mirror.book();
+        let spaces = Vec::from_iter(case.spaces.iter().filter_map(|name| book.named(name)));
+        let unreadable = Box::pin(unreadable(self, &spaces)).await;
+        if let Some(advice) = unreadable.unwrap_or_default().pop_first() {
+            problem.message = advice;
+        }
+        Err(problem)
+    }
+
+    /// Fails if the terms cannot be decrypted, or break a rule that only their readers can check.
+    /// Returns their acceptance, unless they are those of a draft.
+    async fn check_terms(&self, case: &Case) -> Result<Option<Acceptance>, Problem> {
+        let opened = case.opened.as_ref();
+        let opened = opened.map_err(|reason| Code::Rejected.because(reason))?;
+        if case.draft.is_some() {
+            return Ok(None);
+        }
+
+        let book = self.mirror.book();
+        let plain = opened.ordinary_terms();
+        let checked = self.entries.check_acceptance(&case.sealed, plain).await;
+        let acceptance = checked.map_err(|error| {
+            let mut problem = rejection::of_error(error, &Update::default(), &book);
+            if !problem.code.is_inconclusive() {
+                problem.message = format!("{}. {PROPOSE_AGAIN}", problem.message);
+            }
+            problem
+        })?;
+
+        for (key, value) in &plain.changes {
+            if let Some(space) = book.space_of(key).filter(|space| !space.is_enforced())
+                && let Some(value) = value
+            {
+                check_types(space, key, value)?;
+            }
+        }
+        Ok(Some(acceptance))
     }
 
     /// Returns why `case` would fail now, if it is undecided.

@@ -63,16 +63,12 @@ pub(crate) struct InboxItem {
     pub(crate) kind: ItemKind,
     /// It can be a partner's text.
     pub(crate) title: String,
-    /// The space of a task's record, or of a closing.
-    pub(crate) space: Option<String>,
-    pub(crate) key: Option<String>,
+    #[serde(flatten)]
+    pub(crate) subject: Subject,
     pub(crate) action: Option<String>,
     /// Our own draft or open agreement that would perform this task.
     #[schemars(with = "Option<String>")]
     pub(crate) proposal: Option<Digest>,
-    /// The other companies.
-    pub(crate) parties: BTreeSet<String>,
-    pub(crate) amount: Option<Amount>,
     /// When it was proposed, or its record was last written. It is written as in RFC 3339.
     pub(crate) since: Option<String>,
     /// The deadline. It is written as in RFC 3339.
@@ -98,9 +94,25 @@ pub(crate) enum ItemKind {
     Closing,
 }
 
+/// What an entry of the inbox is about.
+#[skip_serializing_none]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Subject {
+    /// The space of the record, or of a closing.
+    pub(crate) space: Option<String>,
+    /// The record's key. In a draft, `…` stands for a number that is assigned later.
+    pub(crate) key: Option<String>,
+    /// How many further records an agreement changes.
+    pub(crate) more_records: usize,
+    /// The other companies.
+    pub(crate) parties: BTreeSet<String>,
+    /// An agreement has it if exactly one of its records has an amount.
+    pub(crate) amount: Option<Amount>,
+}
+
 /// The figure that stands for a record.
 #[skip_serializing_none]
-#[derive(Clone, Serialize, JsonSchema)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Amount {
     pub(crate) value: String,
     pub(crate) unit: Option<String>,

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use super::{Action, Amount, Change, Fields, HiddenField, InboxItem, Signer};
+use super::{Action, Change, Fields, HiddenField, InboxItem, Signer, Subject};
 
 /// Changes that take effect when all parties have accepted them.
 #[derive(Deserialize, JsonSchema)]
@@ -61,6 +61,49 @@ pub(crate) enum AgreementState {
     Expired,
 }
 
+/// Why an agreement or a draft has ended. If its proposer has withdrawn it, its state is `rejected`.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Ending {
+    Executed,
+    Rejected,
+    Withdrawn,
+    Expired,
+}
+
+impl Ending {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Executed => "executed",
+            Self::Rejected => "rejected",
+            Self::Withdrawn => "withdrawn",
+            Self::Expired => "expired",
+        }
+    }
+}
+
+/// An agreement or a draft that has ended. It omits a key or an amount that can be erased.
+#[skip_serializing_none]
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Ended {
+    #[schemars(with = "String")]
+    pub(crate) id: Digest,
+    pub(crate) ending: Ending,
+    /// When it ended. It is written as in RFC 3339.
+    pub(crate) ended: String,
+    pub(crate) closed_by: Option<Signer>,
+    pub(crate) title: Option<String>,
+    #[serde(flatten)]
+    pub(crate) subject: Subject,
+    /// Whether it tells something that not all members see, apart from its amount.
+    pub(crate) is_private: bool,
+    /// Whether the caller has proposed it.
+    pub(crate) is_own: bool,
+    /// Whether it is the caller's own, and they have not ended it themselves.
+    #[serde(skip)]
+    pub(crate) is_news: bool,
+}
+
 /// An agreement with its decrypted terms.
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
@@ -68,6 +111,7 @@ pub(crate) struct Agreement {
     #[schemars(with = "String")]
     pub(crate) id: Digest,
     pub(crate) state: AgreementState,
+    pub(crate) ending: Option<Ending>,
     pub(crate) title: Option<String>,
     pub(crate) proposer: Signer,
     /// When it was proposed. It is written as in RFC 3339.
@@ -166,7 +210,7 @@ pub(crate) struct AgreementDocument {
 }
 
 /// What waits for the caller.
-#[derive(Serialize, JsonSchema)]
+#[derive(Default, Serialize, JsonSchema)]
 pub(crate) struct Inbox {
     /// The actions that are tasks, the `agreements` and the `closings`, earliest deadline first.
     pub(crate) items: Vec<InboxItem>,
@@ -178,6 +222,9 @@ pub(crate) struct Inbox {
     pub(crate) agreements: Vec<AgreementSummary>,
     /// Open ones that our company has signed, and that wait for partners.
     pub(crate) sent: Vec<AgreementSummary>,
+    /// Up to 100 agreements and drafts that have ended within 14 days, and that the caller may
+    /// read. The caller's own come first, and then the newest.
+    pub(crate) ended: Vec<Ended>,
     /// The closings that wait for our company, in the spaces where the caller may approve.
     pub(crate) closings: Vec<super::Closing>,
     /// Only administrators get these.
@@ -204,10 +251,8 @@ pub(crate) struct AgreementSummary {
     /// A few lines such as `holder: maker → haulier, 600 packs`.
     pub(crate) summary: Vec<String>,
     pub(crate) waiting_for: Vec<String>,
-    /// The other companies.
-    pub(crate) parties: BTreeSet<String>,
-    /// It is present if exactly one of the records has an amount.
-    pub(crate) amount: Option<Amount>,
+    #[serde(flatten)]
+    pub(crate) subject: Subject,
     /// Why it would have failed when the desk last tried it.
     pub(crate) obstacle: Option<String>,
     /// Whether the caller can approve it now.

@@ -13,10 +13,12 @@ mod rulebook;
 mod saved;
 mod writes;
 
-pub(crate) use self::actions::{ActionRequest, Amount, InboxItem, ItemKind, OpenAction, Performed};
+pub(crate) use self::actions::{
+    ActionRequest, Amount, InboxItem, ItemKind, OpenAction, Performed, Subject,
+};
 pub(crate) use self::agreements::{
-    Agreement, AgreementDocument, AgreementState, AgreementSummary, Decided, Decision, Inbox,
-    Party, Proposal, Summary, Task, TaskKind, Term, Terms,
+    Agreement, AgreementDocument, AgreementState, AgreementSummary, Decided, Decision, Ended,
+    Ending, Inbox, Party, Proposal, Summary, Task, TaskKind, Term, Terms,
 };
 pub(crate) use self::callers::{
     EmailChoice, EmailSettings, Ledger, Link, Me, Session, Sessions, Status,

@@ -82,7 +82,7 @@ pub(crate) enum RecordState {
 
 /// Who signed.
 #[skip_serializing_none]
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Signer {
     /// The key's name on the ledger, such as `hospital/desk`.
     pub(crate) name: String,

@@ -1,13 +1,15 @@
 //! Writes a message as plain text. No header has any text from the ledger.
 
 use consortium_client::is_invisible;
+use consortium_crypto::{Digest, sha256};
+use consortium_rulebook::Space;
 use lettre::Message;
 use lettre::message::SinglePart;
 use lettre::message::header::{HeaderName, HeaderValue};
 
 use super::schedule::Notices;
 use super::settings::MailConfig;
-use crate::api::InboxItem;
+use crate::api::{Ended, Ending, Inbox, InboxItem, Subject};
 use crate::spaces::Book;
 use crate::store::random;
 
@@ -19,21 +21,38 @@ pub(super) struct Letter<'a> {
     pub(super) config: &'a MailConfig,
     pub(super) origin: &'a str,
     pub(super) book: &'a Book,
-    pub(super) items: &'a [InboxItem],
+    pub(super) inbox: &'a Inbox,
     pub(super) notices: &'a Notices,
 }
 
 impl Letter<'_> {
     pub(super) fn message(&self, address: &str) -> Result<Message, String> {
-        let subject = if self.notices.values().any(Option::is_some) {
-            "Work is due at your desk"
-        } else {
-            "Work waits at your desk"
+        let mut due = Vec::new();
+        let mut new = Vec::new();
+        for item in &self.inbox.items {
+            match self.notices.get(&item.id) {
+                Some(_) if item.is_private && !self.config.private_values => {}
+                Some(Some(_)) => due.push(self.item_line(item)),
+                Some(None) => new.push(self.item_line(item)),
+                None => {}
+            }
+        }
+        let mut ended = Vec::from_iter(&self.inbox.ended);
+        ended.retain(|ended| self.notices.contains_key(&notice_id(ended)));
+        let ended = Vec::from_iter(ended.into_iter().map(|ended| self.ended_line(ended)));
+
+        let due_count = self.notices.values().flatten().count();
+        let new_count = self.notices.len() - due_count - ended.len();
+        let subject = match (due_count, new_count) {
+            (0, 0) => "Your proposal has ended",
+            (0, _) => "Work waits at your desk",
+            (_, _) => "Work is due at your desk",
         };
         let body = format!(
-            "{}{}Open your inbox, where you can also change or stop these messages:\n{}/\n",
-            self.section("Due", Option::is_some),
-            self.section("New", Option::is_none),
+            "{}{}{}Open your inbox, where you can also change or stop these messages:\n{}/\n",
+            section("Due", due_count, due),
+            section("New", new_count, new),
+            section("Ended", ended.len(), ended),
             self.origin
         );
 
@@ -51,48 +70,105 @@ impl Letter<'_> {
             .map_err(|error| error.to_string())
     }
 
-    fn section(&self, heading: &str, is_listed: fn(&Option<i64>) -> bool) -> String {
-        let count = self.notices.values().filter(|due| is_listed(due)).count();
-        if count == 0 {
-            return String::new();
+    fn item_line(&self, item: &InboxItem) -> String {
+        let mut parts = self.describe(Some(&item.title), &item.subject);
+        if let Some(date) = &item.due_date {
+            parts.push(format!("due {date} ({})", self.zone()));
+        } else if let Some(time) = &item.due {
+            parts.push(format!("due {}", self.time(time)));
         }
-
-        let mut shown = Vec::from_iter(self.items);
-        shown.retain(|item| self.notices.get(&item.id).is_some_and(is_listed));
-        shown.retain(|item| self.config.private_values || !item.is_private);
-        let mut lines = Vec::from_iter(shown.iter().take(LINES_MAX).map(|item| self.line(item)));
-        match count.saturating_sub(lines.len()) {
-            0 => {}
-            1 => lines.push("1 item that only the desk shows".into()),
-            count => lines.push(format!("{count} items that only the desk shows")),
-        }
-        format!("{heading}:\n- {}\n\n", lines.join("\n- "))
+        joined(&parts)
     }
 
-    fn line(&self, item: &InboxItem) -> String {
-        let mut parts = vec![format!("\"{}\"", item.title)];
-        parts.extend(item.key.clone());
-        for party in &item.parties {
-            let rulebook = self.book.rulebook.as_ref();
-            let label = rulebook.and_then(|rulebook| rulebook.labels().get(party));
-            parts.push(format!("with {}", label.unwrap_or(party)));
+    fn ended_line(&self, ended: &Ended) -> String {
+        let mut parts = vec!["A proposal that only the desk shows".to_owned()];
+        if self.config.private_values || !ended.is_private {
+            parts = self.describe(ended.title.as_deref(), &ended.subject);
         }
-        if let Some(amount) = &item.amount
+
+        // A message names no person, because an erasure does not reach it.
+        let mut outcome = ended.ending.name().to_owned();
+        if let Some(signer) = &ended.closed_by
+            && ended.ending != Ending::Executed
+        {
+            let company = signer.name.split('/').next().unwrap_or_default();
+            outcome += &format!(" by {}", self.label_of(company));
+        }
+        parts.push(format!("{outcome} on {}", self.time(&ended.ended)));
+        joined(&parts)
+    }
+
+    fn describe(&self, title: Option<&str>, subject: &Subject) -> Vec<String> {
+        let mut parts = Vec::from_iter(title.map(|title| format!("\"{title}\"")));
+        let space = subject
+            .space
+            .as_ref()
+            .and_then(|name| self.book.named(name));
+        let mut record = Vec::from_iter(space.map(Space::title));
+        record.retain(|name| Some(name.as_str()) != title);
+        record.extend(subject.key.clone());
+        parts.push(record.join(" "));
+        if subject.more_records > 0 {
+            parts.push(format!("{} more", subject.more_records));
+        }
+
+        for party in &subject.parties {
+            parts.push(format!("with {}", self.label_of(party)));
+        }
+        if let Some(amount) = &subject.amount
             && (self.config.private_values || !amount.is_private)
+            && let Some(field) = space.and_then(|space| space.field(space.amount.as_ref()?))
         {
             parts.push(format!(
                 "{} {}",
                 amount.value,
-                amount.unit.as_deref().unwrap_or_default()
+                field.unit.as_deref().unwrap_or_default()
             ));
         }
-        if let Some(date) = &item.due_date {
-            parts.push(format!("due {date}"));
-        } else if let Some(time) = &item.due {
-            parts.push(format!("due {:.16} UTC", time.replace('T', " ")));
-        }
-        Vec::from_iter(parts.iter().map(|part| inert(part.trim()))).join(", ")
+        parts
     }
+
+    fn label_of(&self, company: &str) -> String {
+        let rulebook = self.book.rulebook.as_ref();
+        let label = rulebook.and_then(|rulebook| rulebook.labels().get(company));
+        label.map_or(company, String::as_str).to_owned()
+    }
+
+    fn time(&self, written: &str) -> String {
+        format!("{:.16} (UTC)", written.replace('T', " "))
+    }
+
+    fn zone(&self) -> &str {
+        let rulebook = self.book.rulebook.as_ref();
+        rulebook
+            .and_then(|rulebook| rulebook.time_zone())
+            .unwrap_or("UTC")
+    }
+}
+
+/// The end of a proposal is news even to somebody who was asked to approve it.
+pub(super) fn notice_id(ended: &Ended) -> Digest {
+    sha256(&[b"ended\0", ended.id.as_bytes()])
+}
+
+/// `count` includes the items that have no line.
+fn section(heading: &str, count: usize, mut lines: Vec<String>) -> String {
+    if count == 0 {
+        return String::new();
+    }
+
+    lines.truncate(LINES_MAX);
+    match count.saturating_sub(lines.len()) {
+        0 => {}
+        1 => lines.push("1 item that only the desk shows".into()),
+        count => lines.push(format!("{count} items that only the desk shows")),
+    }
+    format!("{heading}:\n- {}\n\n", lines.join("\n- "))
+}
+
+fn joined(parts: &[String]) -> String {
+    let parts = parts.iter().filter(|part| !part.is_empty());
+    Vec::from_iter(parts.map(|part| inert(part.trim()))).join(", ")
 }
 
 /// Returns a partner's text as one short line, in which a mail program finds no link.

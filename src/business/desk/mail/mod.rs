@@ -1,4 +1,4 @@
-//! Tells people by email what waits in their inboxes.
+//! Tells people by email what waits in their inboxes, and how their proposals have ended.
 //!
 //! There is no queue. Each round compares a person's inbox, under their present rights, with what
 //! the mail server has accepted for them. An outage therefore loses nothing, and what follows it is
@@ -20,7 +20,7 @@ use consortium_crypto::sha256;
 use lettre::Message;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::message::Letter;
+use self::message::{Letter, notice_id};
 use self::schedule::{History, Waiting};
 use self::settings::Subscription;
 use self::smtp::{RESPONSE_TIME_MAX, Refusal, Server};
@@ -182,7 +182,7 @@ impl Mailer<'_> {
                 config: self.server.config,
                 origin: self.origin,
                 book: &desk.mirror.book(),
-                items: &inbox.items,
+                inbox: &inbox,
                 notices: &notices,
             };
             let sent = match letter.message(subscription.address()) {
@@ -216,6 +216,10 @@ fn waiting_in(inbox: &Inbox) -> Vec<Waiting> {
     }
     for task in &inbox.tasks {
         let id = sha256(&[task.title.as_bytes(), task.command.as_bytes()]);
+        waiting.push(Waiting { id, due_s: None });
+    }
+    for ended in inbox.ended.iter().filter(|ended| ended.is_news) {
+        let id = notice_id(ended);
         waiting.push(Waiting { id, due_s: None });
     }
     waiting

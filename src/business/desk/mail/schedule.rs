@@ -16,7 +16,7 @@ const RETRY_S: u64 = 15 * 60;
 /// Above this number, even an incomplete inbox makes the desk forget the items that it lacks.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// An item on which the person can act.
+/// An item on which the person can act, or the end of their proposal.
 #[derive(Clone, Copy)]
 pub(super) struct Waiting {
     pub(super) id: Digest,

@@ -12,6 +12,7 @@ import { session } from "./session.js";
 
 /** @import { Deadline, Row, Space } from "./types.js" */
 
+export const OWN_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 const HOUR_MS = 3_600_000;
 /** A nearer deadline is marked, and counted in hours. */
 const SOON_HOURS = 48;
@@ -33,9 +34,8 @@ export function shownDeadline({ due, due_date: day }) {
   if (!due) return null;
 
   // A day ends in the rulebook's time zone, so a person elsewhere needs the hour.
-  const isLocal =
-    session.rulebook.time_zone === new Intl.DateTimeFormat().resolvedOptions().timeZone;
-  const end = day && isLocal ? dayInWords(day) : moment(due);
+  const isLocal = session.rulebook.time_zone === OWN_ZONE;
+  const end = [day && isLocal ? dayInWords(day) : moment(due), ` (${OWN_ZONE})`];
   return el("span", { class: "deadline" }, timeLeft(due), " ", soft(end));
 }
 

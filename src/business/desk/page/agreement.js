@@ -9,27 +9,31 @@ import { icon } from "../icons.js";
 import { to } from "../places.js";
 import { listed, short, words } from "../shown.js";
 import { folded } from "../values.js";
+import { OWN_ZONE } from "./actions.js";
 import { hasCode, readFile, request } from "./api.js";
 import { company, companyName, moment, shownValue, signer } from "./cells.js";
 import { action, Dialog, messageOf, toast, warning } from "./controls.js";
 import { redraw, topBar } from "./layout.js";
 import { count } from "./locale.js";
-import { onChange, readInbox, session } from "./session.js";
+import { isAway, onChange, readInbox, session } from "./session.js";
 import { shownTerms } from "./terms.js";
 
 /** @import { Content, Tone } from "../dom.js" */
-/** @import { Agreement, Attachment, Decided, Field, State } from "./types.js" */
+/** @import { Agreement, Attachment, Decided, Ending, Field, State } from "./types.js" */
 
-/** @type {Record<State, [Tone, string]>} */
-const STATES = {
+/** @type {Record<State | Ending, [Tone, string]>} */
+export const STATES = {
   draft: ["plain", "Draft"],
   open: ["open", "Open"],
   executed: ["good", "In effect"],
   rejected: ["bad", "Rejected"],
+  withdrawn: ["plain", "Withdrawn"],
   expired: ["plain", "Expired"],
 };
 const CONDITIONS_UNFOLDED_MAX = 3;
 const SUMMARY_LINES_MAX = 5;
+/** The feed tells of neither drafts nor approvals, so the page asks this often. */
+const REFRESH_MS = 3000;
 /** @type {Field} */
 const DOCUMENT = { name: "", type: "document", is_optional: false, is_fixed: false, readers: [] };
 
@@ -38,6 +42,9 @@ const pathOf = (id) => `v1/agreements/${encodeURIComponent(id)}`;
 
 /** @param {Agreement} it */
 const isOurs = (it) => it.proposer.name.split("/")[0] === session.me.company;
+
+/** @param {Agreement | null} it */
+const isUndecided = (it) => it?.state === "open" || it?.state === "draft";
 
 /** @param {Agreement} it @param {Attachment} wanted */
 async function readDocument(it, wanted) {
@@ -68,11 +75,19 @@ function standing(it) {
       return "All parties have accepted, and the changes took effect.";
     case "rejected": {
       const by = it.closed_by && [" by ", signer(it.closed_by)];
-      return el("span", {}, "It was rejected", by, ", so nothing changed.");
+      return el("span", {}, `It was ${it.ending}`, by, ", so nothing changed.");
     }
     case "expired":
-      return "Not all parties accepted in time, so nothing changed.";
+      return "It was not signed by everybody in time, so nothing changed.";
   }
+}
+
+/** @param {Agreement} it */
+function obstacle(it) {
+  if (!it.obstacle || !isUndecided(it)) return null;
+  const advice = it.state === "draft" ? "If that remains so, end it and make a new draft." : "";
+  const reason = el("span", { class: "sentence" }, words(it.obstacle, "\n"));
+  return warning("This cannot be accepted now.", el("span", {}, reason, el("br", {}), advice));
 }
 
 /** @param {Agreement} it */
@@ -156,6 +171,8 @@ class AgreementView {
   #alert = el("div", { role: "alert" });
   /** @type {Agreement | null} */
   #shown = null;
+  /** Whether the terms on the screen stay until the person asks for the present ones. */
+  #isOutdated = false;
 
   /** @param {string} id @param {AbortSignal} signal */
   constructor(id, signal) {
@@ -174,10 +191,19 @@ class AgreementView {
 
   /** Shows what others have decided, unless that would exchange terms that can still be signed. */
   async refresh() {
+    const shown = this.#shown;
+    if (!shown || !isUndecided(shown) || this.#isOutdated) return;
     const fresh = await this.#read().catch(() => null);
-    if (!fresh || JSON.stringify(fresh) === JSON.stringify(this.#shown)) return;
-    const couldSign = this.#shown?.may_decide && fresh.may_decide;
-    if (!couldSign || fresh.digest === this.#shown?.digest) this.#draw(fresh);
+    // The person's own decision may have overtaken this response.
+    if (!fresh || shown !== this.#shown || JSON.stringify(fresh) === JSON.stringify(shown)) return;
+
+    if (!shown.may_decide || !fresh.may_decide || fresh.digest === shown.digest) {
+      this.#draw(fresh);
+      return;
+    }
+    this.#draw({ ...shown, may_decide: false, may_reject: false }, true);
+    const reload = action("Show the present terms", () => this.load());
+    this.#alert.replaceChildren(warning("The records have changed since you opened this.", reload));
   }
 
   /** @param {Agreement} it @param {"accept" | "reject"} verb */
@@ -188,7 +214,7 @@ class AgreementView {
       decided = await request("POST", `${pathOf(it.id)}/${verb}`, { body: { digest: it.digest } });
     } catch (error) {
       const hasChanged = hasCode(error, "changed");
-      if (hasChanged) await this.load();
+      if (hasChanged || hasCode(error, "closed")) await this.load();
       const changed = "The records changed while you were reading. Check the terms again.";
       this.#alert.replaceChildren(
         hasChanged
@@ -199,8 +225,7 @@ class AgreementView {
       return;
     }
 
-    if (verb === "reject")
-      toast(isOurs(it) ? "The agreement is withdrawn." : "You have rejected it.");
+    if (verb === "reject") toast("You have ended it.");
     else if (decided.approvals_missing > 0)
       toast("You have approved it. A colleague must approve too.");
     else toast("You have signed it.");
@@ -232,7 +257,8 @@ class AgreementView {
     const isLast = it.approved_by.length + 1 >= it.approvers;
     const signs = it.state === "draft" ? "Approve and send" : "Accept and sign";
     const accept = () => this.#decide(it, "accept");
-    const refusal = isOurs(it) ? "Withdraw" : "Reject";
+    const isOwn = it.state === "draft" ? it.proposer.person === session.me.person : isOurs(it);
+    const refusal = isOwn ? "Withdraw" : "Reject";
     const buttons = nodes([
       it.may_reject && action(refusal, () => this.#confirmRejection(it, refusal)),
       it.may_decide &&
@@ -242,17 +268,18 @@ class AgreementView {
   }
 
   /** @param {Agreement} it */
-  #draw(it) {
+  #draw(it, isOutdated = false) {
     this.#shown = it;
+    this.#isOutdated = isOutdated;
     this.#alert.replaceChildren();
-    const isOpen = it.state === "open" || it.state === "draft";
+    const isOpen = isUndecided(it);
     const read = (/** @type {Attachment} */ document) => readDocument(it, document);
 
     const terms = el(
       "div",
       {},
       this.#alert,
-      it.obstacle && isOpen && warning("This cannot be accepted now.", words(it.obstacle, "\n")),
+      obstacle(it),
       changedRecords(it),
       lapsedApprovals(it),
       it.state === "executed" ? note("good", "Done.", standing(it)) : remark(standing(it)),
@@ -262,7 +289,9 @@ class AgreementView {
       conditions([...new Set(it.conditions)]),
     );
 
-    const approvals = it.approvers > 1 &&
+    // A signature that was not made at the desk names no approvers.
+    const hasApprovals = it.approvers > 1 && (it.approved_by.length > 0 || it.may_decide);
+    const approvals = hasApprovals &&
       isOpen && [
         el("h2", {}, "Your company's approvals"),
         el("p", {}, `${it.approved_by.length} of ${it.approvers} `, soft(listed(it.approved_by))),
@@ -278,7 +307,7 @@ class AgreementView {
       signatures(it),
       approvals,
       documents,
-      isOpen && [el("h2", {}, "Deadline"), el("p", {}, moment(it.deadline))],
+      isOpen && [el("h2", {}, "Deadline"), el("p", {}, moment(it.deadline), ` (${OWN_ZONE})`)],
       el("h2", {}, "Id"),
       el("p", {}, short(it.id)),
     );
@@ -287,7 +316,7 @@ class AgreementView {
     const title = it.title === undefined ? "Agreement" : el("q", {}, words(it.title));
     const bar = topBar(title, {
       parent: [to("inbox"), "Inbox"],
-      beside: tag(...STATES[it.state]),
+      beside: tag(...STATES[it.ending ?? it.state]),
       buttons: this.#buttons(it),
     });
     redraw(this.element, [bar, el("div", { class: "content with-details" }, terms, details)]);
@@ -299,5 +328,7 @@ export async function agreement({ subject, signal }) {
   const view = new AgreementView(subject, signal);
   await view.load();
   onChange("agreements", signal, () => view.refresh());
+  const timer = setInterval(() => document.hidden || isAway() || view.refresh(), REFRESH_MS);
+  signal.addEventListener("abort", () => clearInterval(timer));
   return [view.element];
 }

@@ -1,13 +1,14 @@
 // @ts-check
-// Lists what waits for the person, and what their company waits for.
+// Lists what waits for the person, what their company waits for, and what has ended.
 
 import { el, remark, renew, soft, tag } from "../dom.js";
 import { clipped } from "../grid.js";
 import { to } from "../places.js";
 import { listed, words } from "../shown.js";
-import { shownDeadline } from "./actions.js";
+import { OWN_ZONE, shownDeadline } from "./actions.js";
+import { STATES } from "./agreement.js";
 import { avatar, brief, companyName, figure, joined, labelOf } from "./cells.js";
-import { amountField, recordAddress, spaceLabel } from "./cells.js";
+import { amountField, moment, recordAddress, signer, spaceLabel } from "./cells.js";
 import { closingItem } from "./closing.js";
 import { action, toast, warning } from "./controls.js";
 import { emailWarning, openEmailSettings } from "./email.js";
@@ -17,8 +18,22 @@ import { onChange, readInbox, session, spaceNamed } from "./session.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { AgreementSummary, Inbox, InboxItem, Task } from "./types.js" */
+/** @import { Amount, Ending, Signer } from "./types.js" */
+/**
+ * @typedef {object} Subject
+ * @property {string} [space]
+ * @property {string} [key]
+ * @property {number} [more_records]
+ * @property {string[]} parties
+ * @property {Amount} [amount]
+ */
+/**
+ * @typedef {Subject & {id: string, title?: string, ending: Ending, ended: string,
+ *   closed_by?: Signer, is_own: boolean}} Ended
+ */
 
 const LINE_CHARACTERS = 160;
+const ENDED_UNFOLDED_MAX = 10;
 
 /** @param {AgreementSummary} it */
 function standing(it) {
@@ -30,47 +45,79 @@ function standing(it) {
   );
 }
 
-/** @param {InboxItem} item @param {AgreementSummary} [agreement] It is missing for a task. */
-function workItem(item, agreement) {
-  const { space = "", key = "", amount, obstacle, proposal } = item;
-  const others = item.parties.filter((name) => name !== session.me.company);
-  const id = item.action ? proposal : item.id;
-  const fields = (agreement?.spaces ?? [space]).map((name) => amountField(spaceNamed(name)));
-  const places = fields.find((field) => field && field.unit === amount?.unit)?.places;
+/**
+ * Shows an entry with its record, the other companies and its amount.
+ * @param {Subject} subject
+ * @param {{href: string, title?: string, isQuoted: boolean, note: Content[], obstacle?: string,
+ *   end: Content}} entry
+ */
+function row(subject, { href, title, isQuoted, note, obstacle, end }) {
+  const { space, key, more_records: more, parties, amount } = subject;
+  const label = space ? spaceLabel(space) : "";
+  const record = [key && [" ", brief(key)], more ? ` and ${number(more)} more` : null];
+  const name = clipped(title ?? (label || "Agreement"), LINE_CHARACTERS);
 
   // The quotes keep a partner's title from passing for one of the rulebook's tasks.
-  const title = el(agreement?.title ? "q" : "span", {}, clipped(item.title, LINE_CHARACTERS));
-  const kind = agreement?.state === "draft" ? "Draft" : "Agreement";
-  const subject = item.action ? spaceLabel(space) : `${kind} to sign`;
   const text = el(
     "div",
     { class: "item-text" },
-    el("strong", {}, title, key && [" ", brief(key)]),
+    isQuoted ? el("strong", {}, el("q", {}, name)) : el("strong", {}, name, ...record),
     soft(
-      others.length > 0 && [words(joined(others.map(companyName))), " · "],
-      subject,
-      " ",
-      agreement && standing(agreement),
-      proposal && tag("plain", "waits for a signature"),
+      parties.length > 0 && [words(joined(parties.map(companyName))), " · "],
+      isQuoted && (label || key) && el("span", {}, words(label), ...record, " · "),
+      ...note,
     ),
     obstacle &&
       el("span", { class: "problem" }, "Not possible now: ", clipped(obstacle, LINE_CHARACTERS)),
   );
-  const row = el(
+  const anchor = el(
     "a",
-    { href: id ? to("agreement", id) : recordAddress(space, key) },
-    avatar(others[0] ?? session.me.company),
+    { href },
+    avatar(parties[0] ?? session.me.company),
     text,
-    amount && el("strong", {}, figure(amount.value, { places, ...amount })),
-    el("div", { class: "item-end" }, shownDeadline(item)),
+    amount && el("strong", {}, figure(amount.value, amountField(spaceNamed(space)) ?? amount)),
+    el("div", { class: "item-end" }, end),
   );
-  return el("li", {}, row);
+  return el("li", {}, anchor);
 }
 
-/** @param {AgreementSummary} sent */
-function sentItem(sent) {
-  const title = sent.title ?? (joined(sent.spaces.map(spaceLabel)) || "Agreement");
-  return workItem({ ...sent, title, due: sent.deadline }, sent);
+/** @param {InboxItem} task */
+function actionItem(task) {
+  const { space = "", key = "", proposal } = task;
+  return row(task, {
+    href: proposal ? to("agreement", proposal) : recordAddress(space, key),
+    title: task.title,
+    isQuoted: false,
+    note: [spaceLabel(space), " ", proposal && tag("plain", "waits for a signature")],
+    obstacle: task.obstacle,
+    end: shownDeadline(task),
+  });
+}
+
+/** @param {AgreementSummary} it @param {import("./types.js").Deadline} deadline */
+function agreementItem(it, deadline = { due: it.deadline }) {
+  return row(it, {
+    href: to("agreement", it.id),
+    title: it.title,
+    isQuoted: it.title !== undefined,
+    note: [it.state === "draft" ? "Draft to sign " : "Agreement to sign ", standing(it)],
+    obstacle: it.obstacle,
+    end: shownDeadline(deadline),
+  });
+}
+
+/** @param {Ended} it */
+function endedItem(it) {
+  const [tone, outcome] = STATES[it.ending];
+  const by = it.ending !== "executed" && it.closed_by;
+  const when = soft(moment(it.ended), ` (${OWN_ZONE})`);
+  return row(it, {
+    href: to("agreement", it.id),
+    title: it.title,
+    isQuoted: it.title !== undefined,
+    note: [it.is_own ? "Your proposal" : "Proposal", by && [`, ${it.ending} by `, signer(by)]],
+    end: el("span", { class: "deadline" }, tag(tone, outcome), " ", when),
+  });
 }
 
 /** @param {Task} task */
@@ -106,7 +153,8 @@ function sections(inbox) {
   const draw = (/** @type {InboxItem} */ item) => {
     const closing = closings.find(({ id }) => id === item.id);
     const agreement = agreements.find(({ id }) => id === item.id);
-    return closing ? closingItem(item, closing) : workItem(item, agreement);
+    if (closing) return closingItem(item, closing);
+    return agreement ? agreementItem(agreement, item) : actionItem(item);
   };
   const mine = items.filter((item) => item.may_act);
   const others = items.filter((item) => !item.may_act);
@@ -121,7 +169,10 @@ function sections(inbox) {
     section("For administrators", tasks.map(taskItem), needsKey),
     section("Waiting for a colleague", others.filter((item) => !isBlocked(item)).map(draw)),
     section("Blocked", others.filter(isBlocked).map(draw)),
-    section("Waiting for partners", sent.map(sentItem)),
+    section(
+      "Waiting for partners",
+      sent.map((it) => agreementItem(it)),
+    ),
     leftOut > 0 && remark(`This list leaves out ${count(leftOut, "less urgent item")}.`),
   ];
 }
@@ -130,9 +181,22 @@ function sections(inbox) {
 export async function inbox({ signal }) {
   let [refusal] = await Promise.all([emailWarning(), readInbox()]);
   const content = el("div", { class: "content" });
+  let endedMax = ENDED_UNFOLDED_MAX;
+  const showAll = () => {
+    endedMax = Infinity;
+    draw();
+  };
   const draw = () => {
+    if (!session.inbox) return;
     const age = session.trouble && warning("This list may be out of date.", words(session.trouble));
-    if (session.inbox) renew(content, [age, refusal, ...sections(session.inbox)]);
+    const { ended } = session.inbox;
+    renew(content, [
+      age,
+      refusal,
+      ...sections(session.inbox),
+      section("Recently ended", ended.slice(0, endedMax).map(endedItem)),
+      ended.length > endedMax && action(`Show all ${number(ended.length)}`, showAll),
+    ]);
   };
   draw();
   onChange("session", signal, draw);

@@ -40,6 +40,8 @@ export function onChange(topic, signal, listener) {
   events.addEventListener(topic, listener, { signal });
 }
 
+export const isAway = () => Date.now() - lastActivityMs > AWAY_MS;
+
 /** @param {string} topic */
 const announce = (topic) => events.dispatchEvent(new Event(topic));
 
@@ -49,7 +51,7 @@ const announce = (topic) => events.dispatchEvent(new Event(topic));
  * @param {string} topic
  */
 function announceUnlessAway(topic) {
-  if (Date.now() - lastActivityMs > AWAY_MS) missed.add(topic);
+  if (isAway()) missed.add(topic);
   else announce(topic);
 }
 

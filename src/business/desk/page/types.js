@@ -170,6 +170,7 @@
  */
 /** @typedef {{is_accepted: boolean, problem?: Problem, keys: string[], filled?: Values[]}} Trial */
 /** @typedef {"draft" | "open" | "executed" | "rejected" | "expired"} State */
+/** @typedef {"executed" | "rejected" | "withdrawn" | "expired"} Ending */
 /** @typedef {{id: string, state: State, approvals_missing: number}} Decided */
 /**
  * @typedef {object} AgreementSummary
@@ -210,6 +211,7 @@
  * @property {number} items_left_out
  * @property {AgreementSummary[]} agreements
  * @property {AgreementSummary[]} sent
+ * @property {import("./inbox.js").Ended[]} ended
  * @property {import("./closing.js").Closing[]} closings
  * @property {Task[]} tasks
  * @property {string[]} problems
@@ -230,6 +232,7 @@
  * @typedef {object} Agreement
  * @property {string} id
  * @property {State} state
+ * @property {Ending} [ending]
  * @property {string} [title]
  * @property {Signer} proposer
  * @property {string} proposed

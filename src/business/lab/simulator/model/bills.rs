@@ -153,6 +153,10 @@ fn cents(number: Option<&Value>) -> Option<i64> {
 
 /// Returns the key and the amount of an item of an inbox, if it is a task.
 pub(crate) fn task_in(item: &Value) -> Option<(String, Option<i64>)> {
+    if item["kind"] != "task" {
+        return None;
+    }
+
     let key = format!("{}/{}", item["space"].as_str()?, item["key"].as_str()?);
     let amount = item["amount"]["value"]
         .as_str()
