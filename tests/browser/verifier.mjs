@@ -184,7 +184,7 @@ test("the genesis file gives the chain id, and another file does not", async () 
 });
 
 test("a record shows its disclosed fields and documents, and the results of rules", async () => {
-  await assertProof("partial.proof", /were not checked.*total\s+120\.50\s.*does not show scan/s);
+  await assertProof("partial.proof", /for its lasting fields.*total\s+120\.50\s.*does not show scan/s);
   await assertDocument("partial.proof", "scan.pdf", /shows no document/);
   await assertProof("whole.proof", /alice wrote version 1 of invoices\/1.*meets the private/s);
   assert.deepEqual(await browser.texts("#document [role=status]"), [""]);
@@ -369,6 +369,16 @@ test("the page joins a record's parts as the program does", async () => {
   await choose("genesis", GENESIS);
   await assertProof("moved.proof", /may be out of date.*replaced terms.*net 30/s);
   await browser.picture("verifier-moved");
+  await assertProof("without parts", /No breach is shown, but some private rules were not/);
+});
+
+test("a record with an erased field is not suspected of a breach", async () => {
+  const invoice = '{"seller":"alice","buyer":"bob","status":"due","total":7,"terms":"net 60"}';
+  await run("submit --as alice put invoices/2 --attach scan=scan.pdf", invoice);
+  await run("forget invoices/2 --as alice");
+  await run("disclose invoices/2 --as alice --proof erased.proof");
+  const shown = await assertProof("erased.proof", /✓ This version meets.*may have been erased/s);
+  assert.doesNotMatch(shown, /breach|--with-inputs|net 60/);
 });
 
 const SECOND_BUSINESS = { skip: !IS_LONG };

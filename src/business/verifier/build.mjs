@@ -34,9 +34,17 @@ const clientModules = {
   },
 };
 
+/** Returns the licences of the npm packages among `inputs` as comments. @param {string[]} inputs */
+function licences(inputs) {
+  const packages = inputs.flatMap((path) => path.match(/.*node_modules\/(?:@[^/]+\/)?[^/]+/) ?? []);
+  const notice = (/** @type {string} */ path) =>
+    `\n/* ${path}\n\n${readFileSync(join(ROOT, path, "LICENSE"), "utf8")}*/\n`;
+  return [...new Set(packages)].map(notice).join("");
+}
+
 /** Returns a file with all that it imports. @param {string} entry */
 async function bundle(entry) {
-  const { outputFiles } = await esbuild.build({
+  const { outputFiles, metafile } = await esbuild.build({
     entryPoints: [join(HERE, entry)],
     absWorkingDir: ROOT,
     nodePaths: [TOOLS],
@@ -46,10 +54,11 @@ async function bundle(entry) {
     preserveSymlinks: true,
     format: "esm",
     target: "esnext",
-    legalComments: "eof",
+    legalComments: "none",
+    metafile: true,
     write: false,
   });
-  const { text } = outputFiles[0];
+  const text = outputFiles[0].text + licences(Object.keys(metafile.inputs));
   assert.doesNotMatch(text, /<!--|<\/(script|style)/i, "HTML would end this element early");
   return text;
 }

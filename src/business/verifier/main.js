@@ -158,5 +158,9 @@ const genesisStep = new Step(
   checkGenesis,
   proofStep,
 );
-genesisStep.reset(true);
-document.getElementById("unstarted")?.remove();
+
+// An older browser would call valid files malformed, so it keeps the note that asks for a new one.
+if ("fromHex" in Uint8Array && "rawJSON" in JSON) {
+  genesisStep.reset(true);
+  document.getElementById("unstarted")?.remove();
+}

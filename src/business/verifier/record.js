@@ -21,7 +21,7 @@ export function statementOfRecord({ record, previous, others, rulebook, rules })
 
   return [
     el("span", {}, wrote(record.version), ". The record may have later versions."),
-    summary(rules),
+    summary(rules, record),
     ...details(record),
     table(
       ["Private rule", "Result"],
@@ -43,23 +43,36 @@ export function statementOfRecord({ record, previous, others, rulebook, rules })
   ];
 }
 
-/** @param {ProvedRecord["rules"]} rules */
-function summary(rules) {
+/** @param {ProvedRecord["rules"]} rules @param {ShownRecord} record */
+function summary(rules, { hiddenFields }) {
   const broken = rules.filter(({ isMet }) => isMet === false).map(({ message }) => message);
   if (broken.length > 0) {
     return note("bad", "This version is in breach of the rulebook:", show.listed(broken), ".");
   }
-  if (rules.every(({ isMet }) => isMet)) {
-    return note("good", "✓ This version meets the private rules.");
+
+  const unchecked = rules.filter(({ isMet }) => isMet === null);
+  if (unchecked.length === 0) return note("good", "✓ This version meets the private rules.");
+
+  // No proof can show an erased value, so the absence of an erasable one is no cause for doubt.
+  const absent = hiddenFields.filter((name) => unchecked.some((rule) => rule.erasable === name));
+  if (unchecked.every(({ erasable }) => erasable && absent.includes(erasable))) {
+    return note(
+      "good",
+      "✓ This version meets the private rules for its lasting fields.",
+      "The file lacks ",
+      show.listed(absent),
+      ", which may have been erased. No rule but its type can depend on an erasable field.",
+    );
   }
+
   return note(
     "open",
-    "Some private rules were not checked, so this version may be in breach.",
-    "Ask for a file from ",
+    "No breach is shown, but some private rules were not checked.",
+    "A reader can add what they need with ",
     el("code", {}, "consortium disclose --with-inputs"),
-    ". If this is one, use ",
+    ", unless it has been erased. The command ",
     el("code", {}, "consortium verify"),
-    ", which evaluates more kinds of rule.",
+    " also evaluates more kinds of rule.",
   );
 }
 

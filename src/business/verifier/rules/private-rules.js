@@ -15,8 +15,12 @@ import { call, parse, plainPath } from "./syntax.js";
 /** @import { Write } from "./evaluate.js" */
 /** @import { Field, Rulebook, Space } from "./rulebook.js" */
 /** @import { Node } from "./syntax.js" */
-/** @typedef {{message: string, node: Node, isFormula?: boolean}} Rule */
-/** @typedef {{message: string, isMet: boolean | null, isFormula?: boolean}} CheckedRule */
+/**
+ * @typedef {{message: string, isFormula?: boolean, erasable?: string}} About `erasable` is the
+ *   erasable field whose type the rule checks. No other rule can use such a field.
+ */
+/** @typedef {About & {node: Node}} Rule */
+/** @typedef {About & {isMet: boolean | null}} CheckedRule */
 
 const MESSAGE_BYTES_MAX = 200;
 /** What each type must be, and the condition on its value `@`. @type {Record<string, string[]>} */
@@ -55,9 +59,8 @@ export function checkRules(book, space, write) {
 
   return rules
     .filter(({ node }) => mayBePrivate(node, space, book.spaces))
-    .map(({ message, node, isFormula }) => ({
-      message,
-      isFormula,
+    .map(({ node, ...about }) => ({
+      ...about,
       isMet: book.isUnderstood ? decide(node, write, book.zone) : null,
     }));
 }
@@ -87,7 +90,11 @@ function fieldRules(field, /** @type {string[] | undefined} */ members) {
     const test = `old == null || has(new.${name}) && new.${name} == old.${name}`;
     rules.push([`${name} cannot change`, `${test} || ${isAbsent("old", field)}`]);
   }
-  return rules.map(([message, test]) => ({ message, node: parse(`new == null || ${test}`) }));
+  return rules.map(([message, test]) => ({
+    message,
+    node: parse(`new == null || ${test}`),
+    erasable: settings.erasable ? name : undefined,
+  }));
 }
 
 /** @param {string} record @param {Field} field @param {string} label @param {string[]} [members] */
