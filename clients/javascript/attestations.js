@@ -60,16 +60,14 @@ export class Tally {
    * Runs `prove`, and adds the challenge to its request for a proof.
    * @template {Proved} T
    * @param {Ask} ask
-   * @param {boolean} relay Whether the member is to collect the attestations of the others.
    * @param {(ask: Ask) => Promise<T>} prove
    */
-  async fetch(ask, relay, prove) {
+  async fetch(ask, prove) {
     /** @type {Attestation[]} */
     let attestations = [];
     const proved = await prove(async (path) => {
       if (!path.endsWith(WITHOUT_STEPS)) return ask(path);
-      const challenge = `current=true&nonce=${this.#nonce}${relay ? "&relay=true" : ""}`;
-      const response = await ask(`${path}&${challenge}`);
+      const response = await ask(`${path}&current=true&nonce=${this.#nonce}&relay=true`);
       attestations = this.parse(response.json.attestations);
       return response;
     });

@@ -888,8 +888,6 @@ export class Verifier {
   readonly genesis: Genesis;
   /** The format with which the ledger was founded. */
   readonly format: number;
-  /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
-  readonly hasOlderData: boolean;
   /** The chain id of the ledger that this one succeeds. */
   readonly predecessor: string | null;
   /** Returns what `proof` proves. Check that it is about the key or query that you expect. */

@@ -93,8 +93,6 @@ export class Verifier {
     const later = /^format-(\d+)\//.exec(parameters?.committee_engine ?? "");
     /** The format with which the ledger was founded. */
     this.format = Number(later?.[1] ?? version);
-    /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
-    this.hasOlderData = version < 3 || Boolean(successor_of);
     /** The chain id of the ledger that this one succeeds. @type {string | null} */
     this.predecessor = successor_of?.chain ?? null;
   }

@@ -17,8 +17,6 @@ import { refusing, viewChainOf } from "./proofs.js";
 
 /** Ends the path of a request for a proof without its view chain. */
 export const WITHOUT_STEPS = "&views=false";
-/** The time for all pages, so that a member cannot hold a call by sending one step at a time. */
-const PAGES_MS = 4000;
 /** How long steps are verified without a pause, in which a page or a server can respond. */
 const BUSY_MS = 50;
 
@@ -28,11 +26,11 @@ const BUSY_MS = 50;
  * @param {Ask} ask @param {Verifier} verifier @param {string} path It must have a query string.
  * @returns {Promise<any>}
  */
-export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
+export async function fetchProof(ask, verifier, path) {
   const { proof } = (await ask(path + WITHOUT_STEPS)).json;
   need(proof?.header instanceof Object, "the proof is malformed or missing");
   need(proof.header.chain === verifier.genesis.chain, "the proof is from another ledger");
-  return { ...proof, views: await stepsTo(ask, verifier, proof.header.view, limitMs) };
+  return { ...proof, views: await stepsTo(ask, verifier, proof.header.view) };
 }
 
 /**
@@ -40,15 +38,11 @@ export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
  * were verified stay known after a failure, so that a long download resumes.
  * @param {Ask} ask @param {Verifier} verifier @param {number} view
  */
-export async function stepsTo(ask, verifier, view, limitMs = PAGES_MS) {
+export async function stepsTo(ask, verifier, view) {
   need(Number.isSafeInteger(view) && view >= 0, "the proof is malformed: it names no view");
-  const [chain, deadline] = [viewChainOf(verifier), performance.now() + limitMs];
+  const chain = viewChainOf(verifier);
   while (chain.newest < view) {
     const first = chain.newest + 1;
-    if (performance.now() > deadline) {
-      const message = `the client has verified ${chain.newest} of ${view} past committees`;
-      throw new LedgerError("behind", `${message}, and continues from there`, "Repeat the call.");
-    }
     const { json } = await ask(`v1/views?from=${first}`).catch((cause) => {
       if (!isRefusal(cause)) throw cause;
       // This must not count as the ledger's rejection of the caller's request.

@@ -6,7 +6,7 @@ import { after, before, test } from "node:test";
 import { ProofError, text, Verifier } from "../index.js";
 import { request } from "../members.js";
 import { viewChainOf } from "../proofs.js";
-import { fetchProof, stepsTo } from "../view-chain.js";
+import { fetchProof } from "../view-chain.js";
 import { changing, Front, Ledger, until } from "./support.js";
 
 const VIEWS = 3;
@@ -34,7 +34,7 @@ after(async () => {
 async function read(verifier, meddle) {
   front.meddle = meddle;
   const ask = (path) => request(new URL(front.url), path, {});
-  return verifier.value(await fetchProof(ask, verifier, TURN, Infinity), "turn");
+  return verifier.value(await fetchProof(ask, verifier, TURN), "turn");
 }
 
 test("each step is fetched once, and every proof is complete", async () => {
@@ -79,16 +79,4 @@ test("a view that is not a number is rejected", async () => {
   const header = { chain: ledger.chain, view: { toString: 1 } };
   const meddle = changing(() => JSON.stringify({ proof: { header, views: [] } }));
   await assert.rejects(read(new Verifier(ledger.genesis), meddle), /names no view/);
-});
-
-test("one deadline covers all pages, and the next attempt resumes", async (t) => {
-  const verifier = new Verifier(ledger.genesis);
-  let now = 0;
-  t.mock.method(performance, "now", () => now);
-  const ask = async (path) => {
-    now += 60;
-    return { json: { views: [{ step: steps[path.split("=")[1] - 1] }] } };
-  };
-  await assert.rejects(stepsTo(ask, verifier, VIEWS, 100), /verified 2 of 3/);
-  assert.equal((await stepsTo(ask, verifier, VIEWS, 100)).length, VIEWS);
 });

@@ -97,8 +97,7 @@ export class Member {
 
   /** The proof in its answer. @param {string} path @returns {Promise<object>} */
   async proof(path) {
-    // There is no other member to ask, so a long chain of views may take any time.
-    return fetchProof((it) => ask(it, this.signal), this.verifier, path, Infinity);
+    return fetchProof((it) => ask(it, this.signal), this.verifier, path);
   }
 
   /**
@@ -108,9 +107,9 @@ export class Member {
    */
   async newest(path, verify) {
     const tally = new Tally(this.verifier, crypto.getRandomValues(new Uint8Array(32)));
-    const prove = async (asking) => verify(await fetchProof(asking, this.verifier, path, Infinity));
+    const prove = async (asking) => verify(await fetchProof(asking, this.verifier, path));
     const askMember = (path) => ask(path, this.signal);
-    const { proved, attestations } = await tally.fetch(askMember, true, prove);
+    const { proved, attestations } = await tally.fetch(askMember, prove);
     tally.add(attestations);
     tally.requireCurrent(proved);
     return proved;
@@ -172,14 +171,6 @@ export class Member {
 /** @param {string} path @param {AbortSignal} left */
 async function ask(path, left) {
   left.throwIfAborted();
-  const one = new AbortController();
-  const end = () => one.abort();
-  const timer = setTimeout(end, ANSWER_MS);
-  left.addEventListener("abort", end);
-  try {
-    return await request(authorizedMember(), path, { signal: one.signal });
-  } finally {
-    clearTimeout(timer);
-    left.removeEventListener("abort", end);
-  }
+  const signal = AbortSignal.any([left, AbortSignal.timeout(ANSWER_MS)]);
+  return request(authorizedMember(), path, { signal });
 }
