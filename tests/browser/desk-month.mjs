@@ -368,7 +368,7 @@ test("numbers and dates are read and shown exactly in each locale", async () => 
     ["en-GB", "3 Oct 2026", "date", "3 Oct 2026"],
     ["en-GB", "31 Feb 2026", "date", null],
     ["en-US", "3/4/2027", "date", "Mar 4, 2027"],
-    ["de-DE", "2027-05-03", "date", "3. Mai 2027"],
+    ["de-DE", "2027-05-03", "date", "03.05.2027"],
     ["de-DE", "30.02.2027", "date", null],
     ["de-DE", "03.04.27", "date", null],
   ];

@@ -19,7 +19,7 @@ use consortium_client::unstable::derived_records;
 use consortium_crypto::{Digest, sha256};
 use consortium_records::{Condition, Transaction, Update, Who};
 use consortium_rulebook::Space;
-use consortium_sheets::{Entry, Layout, OffsetChanges, Options, Preview, Reader, UtcOffset};
+use consortium_sheets::{Entry, Layout, Options, Preview, Reader, Zone};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
@@ -55,8 +55,7 @@ pub(crate) struct Import {
     pub(crate) existing: Existing,
     pub(crate) layout: Layout,
     pub(crate) skip_like: Vec<u64>,
-    pub(crate) utc_offset: Option<UtcOffset>,
-    pub(crate) offset_changes: OffsetChanges,
+    pub(crate) utc_offset: Option<Zone>,
     /// The digest of the preview, or `None` to make one.
     pub(crate) previewed: Option<Digest>,
 }
@@ -627,8 +626,7 @@ fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor
         rulebook: book.rulebook.clone(),
         layout: import.layout.clone(),
         skip_like: import.skip_like.clone(),
-        utc_offset: import.utc_offset,
-        offset_changes: import.offset_changes.clone(),
+        utc_offset: import.utc_offset.clone(),
         allows_partial_rows: import.existing == Existing::Update,
         has_no_flags: true,
         ..Options::default()

@@ -1,23 +1,24 @@
 //! Separates the digits of an amount from the signs that banks and ERP systems put around them.
 //!
 //! Marks for debit and credit, such as `CR`, are not read, because a bank and its customer give
-//! them opposite signs. Neither is `%`, because `19%` can stand for 19 or 0.19.
+//! them opposite signs.
 
 use crate::number::{self, is_digits};
 
 pub(crate) const MINUS_SIGNS: [char; 3] = ['-', '−', '–'];
 /// Only known currencies are removed, so that `5 MIO` or `12 PCS` is an error.
 /// Each code is followed by its symbols.
-const CURRENCIES: &str = "AED,ARS $,AUD $ A$ AU$,BAM KM,BDT,BGN лв лв.,BHD,BRL R$,CAD $ C$ CA$,\
-    CHF Fr. SFr.,CLP $,CNY ¥ ￥ 元 RMB,COP $,CZK Kč,DKK kr kr.,EGP,EUR €,GBP £,HKD $ HK$,HUF Ft,\
-    IDR Rp,ILS ₪,INR ₹ Rs Rs.,ISK kr,JPY ¥ ￥ 円,KES,KRW ₩ 원,KWD,KZT ₸,MAD,MKD,MXN $,MYR RM,NGN ₦,\
-    NOK kr,NZD $ NZ$,PEN,PHP ₱,PKR Rs,PLN zł,QAR,RON lei,RSD,RUB ₽ руб руб.,SAR,SEK kr,SGD $ S$,\
-    THB ฿,TRY ₺ TL,TWD $ 元,TZS,UAH ₴ грн,USD $ US$,VND ₫,ZAR R";
+pub(crate) const CURRENCIES: &str = "AED,ARS $,AUD $ A$ AU$,BAM KM,BDT,BGN лв лв.,BHD,BRL R$,\
+    CAD $ C$ CA$,CHF Fr. SFr.,CLP $,CNY ¥ ￥ CN¥ 元 RMB,COP $,CZK Kč,DKK kr kr.,EGP,EUR €,GBP £,\
+    HKD $ HK$,HUF Ft,IDR Rp,ILS ₪,INR ₹ Rs Rs.,ISK kr,JPY ¥ ￥ JP¥ 円,KES,KRW ₩ 원,KWD,KZT ₸,MAD,\
+    MKD,MXN $ MX$,MYR RM,NGN ₦,NOK kr,NZD $ NZ$,PEN,PHP ₱,PKR Rs,PLN zł,QAR,RON lei,RSD,\
+    RUB ₽ руб руб.,SAR,SEK kr,SGD $ S$,THB ฿,TRY ₺ TL,TWD $ 元,TZS,UAH ₴ грн,USD $ US$,VND ₫,ZAR R";
 
 /// A cell that may be a number with a sign and a currency.
 pub(crate) struct Amount<'a> {
     /// The text from the first digit to the last, with a decimal sign that precedes it.
     pub(crate) digits: &'a str,
+    /// A currency, or `%`.
     pub(crate) currency: Option<&'a str>,
     is_negative: bool,
 }
@@ -62,7 +63,7 @@ impl<'a> Amount<'a> {
             if word.is_empty() {
                 continue;
             }
-            if currency.is_some() || !is_currency(word) {
+            if currency.is_some() || !(is_currency(word) || word == "%") {
                 return None;
             }
             currency = Some(word);
@@ -144,20 +145,6 @@ pub(crate) fn can_mean(unit: &str, declared: &str) -> bool {
 pub(crate) fn is_amount(cell: &str) -> bool {
     Amount::split(cell)
         .is_some_and(|amount| amount.to_json('.').is_some() || amount.to_json(',').is_some())
-}
-
-/// Returns whether `cell` is a credit such as `+50,00`. A telephone number has no short fraction.
-pub(crate) fn is_credit(cell: &str) -> bool {
-    let Some(digits) = cell.strip_prefix('+') else {
-        return false;
-    };
-
-    ['.', ','].into_iter().any(|decimal| {
-        let fraction = digits.rsplit_once(decimal).map(|(_, fraction)| fraction);
-        fraction.is_some_and(|fraction| fraction.len() <= 2)
-            && digits.starts_with(|c: char| c.is_ascii_digit())
-            && number::parse(digits, decimal).is_some()
-    })
 }
 
 /// Returns whether `digits` are grouped like `12,34,567.00`.

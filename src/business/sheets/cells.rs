@@ -15,9 +15,9 @@
 use std::borrow::Cow;
 
 use crate::amount::is_amount;
-use crate::date::{self, Form};
+use crate::months::letters_of;
 use crate::number::{DIGITS_MAX, WHOLE_DIGITS_MAX, is_digits};
-use crate::{Locale, words};
+use crate::{Locale, date, words};
 
 /// The characters that start a formula, with the full-width forms that East Asian locales accept.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
@@ -25,6 +25,8 @@ const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠
 const CELL_UNITS_MAX: usize = 32_000;
 /// No language has a longer word for a truth value or an error.
 const WORD_BYTES_MAX: usize = 24;
+/// Some spreadsheets in other languages than English accept these for months.
+const ROMAN_MONTHS: &str = "i ii iii iv v vi vii viii ix x xi xii";
 const BINARY: &str = "hex:";
 pub(crate) const JSON: &str = "json:";
 pub(crate) const TRUNCATED: &str = "… (truncated)";
@@ -114,9 +116,7 @@ impl Writer {
     }
 
     fn end_cell(&mut self) {
-        if self.cell.len() > CELL_UNITS_MAX {
-            self.truncate();
-        }
+        self.has_truncated |= truncate(&mut self.cell);
 
         if self.is_in_row {
             self.text.push(self.locale.separator.into());
@@ -135,18 +135,6 @@ impl Writer {
         self.cell.clear();
     }
 
-    fn truncate(&mut self) {
-        let mut units = 0;
-        let is_over = |(_, c): &(usize, char)| {
-            units += c.len_utf16();
-            units > CELL_UNITS_MAX
-        };
-        if let Some((end, _)) = self.cell.char_indices().find(is_over) {
-            self.cell.replace_range(end.., TRUNCATED);
-            self.has_truncated = true;
-        }
-    }
-
     /// Returns whether `text` starts like a formula, after anything that a spreadsheet may strip.
     fn is_formula(&self, text: &str) -> bool {
         let is_stripped = |c: char| {
@@ -155,6 +143,24 @@ impl Writer {
         let rest = text.trim_start_matches(is_stripped);
         rest.starts_with(FORMULA_STARTS)
     }
+}
+
+/// Shortens a `cell` that a spreadsheet cannot hold, and returns whether it has.
+pub(crate) fn truncate(cell: &mut String) -> bool {
+    if cell.len() <= CELL_UNITS_MAX {
+        return false;
+    }
+
+    let mut units = 0;
+    let is_over = |(_, c): &(usize, char)| {
+        units += c.len_utf16();
+        units > CELL_UNITS_MAX
+    };
+    let Some((end, _)) = cell.char_indices().find(is_over) else {
+        return false;
+    };
+    cell.replace_range(end.., TRUNCATED);
+    true
 }
 
 /// Returns the bytes from which a [`Writer`] made `cell`.
@@ -225,31 +231,27 @@ fn is_changed_as_number(text: &str, locale: Locale) -> bool {
         !c.is_ascii_alphabetic()
             && (c.is_numeric() || c.is_whitespace() || ".,:/-−+%()$€£¥'’".contains(c))
     };
-    let is_numeric_word = |word: &str| {
-        let is = |other: &str| word.eq_ignore_ascii_case(other);
-        ["", "e", "t", "a", "p", "am", "pm"].into_iter().any(is)
-            || locale.could_be_month(word)
-            || words::is_date_filler(word)
-    };
-    let is_time_letter = |word: &str| matches!(word, "t" | "a" | "p" | "T" | "A" | "P");
     // Only a time, which has a colon or a space, can contain a single letter other than `e`.
-    let is_label = || !text.contains([':', ' ']) && text.split(is_numeric).any(is_time_letter);
-
-    // A date can start with the day of the week, as in `Fr, 1. Mai 2026`.
-    let is_long_date = || {
-        let Some((_, date)) = text.split_once(' ') else {
-            return false;
-        };
-        let form = Form {
-            locale: Some(locale),
-            ..Form::default()
-        };
-        date.contains(char::is_alphabetic) && date::parse(date, form).is_some()
+    let may_have_time = text.contains([':', ' ']);
+    let is_other_word = |word: &&str| {
+        let is = |other: &str| word.eq_ignore_ascii_case(other);
+        let is_of_time = may_have_time && ["t", "a", "p"].into_iter().any(is);
+        !is_of_time && !["", "e", "am", "pm"].into_iter().any(is)
     };
+    let words = Vec::from_iter(text.split(is_numeric).filter(is_other_word));
+    if words.is_empty() || is_amount(text) {
+        return true;
+    }
 
-    (text.split(is_numeric).all(is_numeric_word) && !is_label())
-        || is_amount(text)
-        || is_long_date()
+    let are_of_date = |words: &[&str]| {
+        let letters = letters_of(&words.concat());
+        let is_roman = !locale.is_english() && words::is_listed(ROMAN_MONTHS, &letters);
+        !letters.is_empty() && (is_roman || locale.could_be_date(&letters))
+    };
+    // A date can start with the day of the week, as in `Fr, 1. Mai 2026`.
+    let may_have_weekday = text.starts_with(words[0]) && text.matches(char::is_numeric).count() > 4;
+    text.len() <= date::BYTES_MAX
+        && (are_of_date(&words) || (may_have_weekday && are_of_date(&words[1..])))
 }
 
 /// Returns whether `text` is a number without a sign that a spreadsheet shows with all its digits.
@@ -275,8 +277,7 @@ fn is_changed_as_word(text: &str, locale: Locale) -> bool {
         return true;
     }
 
-    let is_english = locale.language == "en" || locale == Locale::COMMAS;
-    if is_english || text.len() > WORD_BYTES_MAX {
+    if locale.is_english() || text.len() > WORD_BYTES_MAX {
         return false;
     }
 

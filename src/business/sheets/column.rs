@@ -4,19 +4,17 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use consortium_rulebook::{self as rulebook, Field};
+use consortium_rulebook::Field;
 use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::amount::{self, Amount, unit_code};
-use crate::date::{self, Date, Form, Order};
 use crate::declared::column_kind;
 use crate::error::{Problem, shown};
 use crate::layout::ColumnLayout;
+use crate::notation::Notation;
+use crate::number;
 use crate::options::Options;
 use crate::row::{Origin, Row, field_name, tidy};
-use crate::survey::Survey;
-use crate::time::{OffsetChanges, Time, UtcOffset};
-use crate::{json, number, words};
 
 /// The unit of a number that a workbook formats as a percentage.
 const PERCENTAGE: &str = "% as a fraction";
@@ -78,15 +76,30 @@ pub(crate) struct Column {
     /// rulebook cannot do that, because its authors have not seen the file.
     pub(crate) is_confirmed: bool,
     pub(crate) is_key: bool,
-    /// Whether its dates must have a time, or must have none. `None` leaves them as they are.
-    needs_time: Option<bool>,
     /// Its part of the layout, with what the locale decides.
     pub(crate) layout: ColumnLayout,
-    form: Form,
-    /// The unit that the rulebook gives its field.
-    declared_unit: Option<String>,
-    offset: Option<UtcOffset>,
-    offset_changes: OffsetChanges,
+    field: Option<Field>,
+    notation: Notation,
+}
+
+/// Returns the JSON for one cell of `row`, unless it is empty.
+pub(crate) fn read_field(
+    row: &Row,
+    index: usize,
+    field: &Field,
+    notation: &Notation,
+) -> Result<Option<String>, Problem> {
+    let column = Column::with_notation(
+        index,
+        ColumnLayout::default(),
+        Some(field),
+        notation.clone(),
+    );
+    let cell = column.cell(row)?;
+    if cell.is_empty() {
+        return Ok(None);
+    }
+    column.read(column.kind, &cell, row.origin(index)).map(Some)
 }
 
 impl Column {
@@ -102,38 +115,32 @@ impl Column {
             layout.order = layout.order.or(locale.order);
         }
 
-        let declared_unit = declared.and_then(|field| field.unit.clone());
-        let declared = declared.map(|field| &field.kind);
-        let kind = layout
-            .kind
-            .or(declared.map(column_kind))
-            .unwrap_or(Kind::Text);
+        let notation = Notation::new(locale, options.offset(), options.rulebook.as_ref());
+        Self::with_notation(index, layout, declared, notation)
+    }
+
+    pub(crate) fn with_notation(
+        index: usize,
+        layout: ColumnLayout,
+        declared: Option<&Field>,
+        mut notation: Notation,
+    ) -> Self {
+        notation.decimal = layout.decimal;
+        notation.order = layout.order;
+
+        let declared_kind = declared.map(|field| column_kind(&field.kind));
         let is_confirmed = layout.kind.is_some() && !layout.plain;
-        let is_stated = is_confirmed || declared.is_some();
+        let name = layout.field.clone();
         Self {
             index,
-            name: layout
-                .field
-                .clone()
-                .unwrap_or_else(|| field_name(&layout.heading)),
-            kind,
-            is_stated,
+            name: name.unwrap_or_else(|| field_name(&layout.heading)),
+            kind: layout.kind.or(declared_kind).unwrap_or(Kind::Text),
+            is_stated: is_confirmed || declared.is_some(),
             is_confirmed,
             is_key: false,
-            needs_time: match declared {
-                Some(rulebook::Kind::Time) => Some(true),
-                Some(rulebook::Kind::Date) => Some(false),
-                Some(_) | None => None,
-            },
-            form: Form {
-                order: layout.order.unwrap_or_default(),
-                locale,
-                is_stated: is_stated && kind == Kind::Date,
-            },
             layout,
-            declared_unit,
-            offset: options.offset(),
-            offset_changes: options.offset_changes.clone(),
+            field: declared.cloned(),
+            notation,
         }
     }
 
@@ -150,8 +157,8 @@ impl Column {
         !self.layout.omit && !self.name.is_empty()
     }
 
-    pub(crate) fn start_survey(&self) -> Survey {
-        Survey::new(self.is_stated.then_some(self.kind), self.form)
+    fn declared_unit(&self) -> Option<&str> {
+        self.field.as_ref()?.unit.as_deref()
     }
 
     /// Returns this column's cell of `row`, unless no type can make a value of it.
@@ -196,11 +203,13 @@ impl Column {
         if origin.is_number() && cell != "0" {
             match label {
                 // A workbook stores 20% as 0.2.
-                Some(label)
-                    if label.unit == PERCENTAGE && self.declared_unit.as_deref() == Some("%") =>
-                {
+                Some(label) if label.unit == PERCENTAGE && self.declared_unit() == Some("%") => {
                     let percent = number::parse(&format!("{cell}e+2"), '.');
-                    let percent = percent.ok_or_else(|| self.wrong(&cell, "a percentage"))?;
+                    let percent = percent.ok_or_else(|| Problem::WrongType {
+                        column: column(),
+                        cell: cell.to_string(),
+                        expected: "a percentage",
+                    })?;
                     return Ok(percent.json.into());
                 }
                 Some(label) => self.check_unit(&label.text, &label.unit)?,
@@ -212,7 +221,7 @@ impl Column {
 
     fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
         let unit = unit_code(unit);
-        if let Some(declared) = &self.declared_unit
+        if let Some(declared) = self.declared_unit()
             && !unit.is_empty()
             && !amount::can_mean(unit, declared)
         {
@@ -223,8 +232,10 @@ impl Column {
             });
         }
 
+        // The rulebook's unit needs no confirmation by the layout.
         let expected = self.layout.unit.as_deref().map(unit_code);
-        if expected == Some(unit) || unit.is_empty() && !self.layout.needs_unit {
+        let is_known = unit.is_empty() || self.declared_unit().is_some();
+        if expected == Some(unit) || is_known && !self.layout.needs_unit {
             return Ok(());
         }
         Err(Problem::OtherUnit {
@@ -241,142 +252,54 @@ impl Column {
         origin: Origin,
         out: &mut Vec<u8>,
     ) -> Result<(), Problem> {
-        match self.kind {
-            Kind::Text => json::push_string(cell, out),
-            Kind::Number | Kind::Integer => out.extend(self.number(cell, origin)?.bytes()),
-            Kind::Date => json::push_string(&self.date_text(cell, origin)?, out),
-            Kind::Boolean => {
-                let word = match words::boolean(cell) {
-                    None if self.is_stated => words::stated_boolean(cell),
-                    word => word,
-                };
-                let word = word.ok_or_else(|| self.wrong(cell, "true or false"))?;
-                out.extend(word.bytes());
-            }
-            Kind::Json => {
-                json::push_value(cell, out).map_err(|_| self.wrong(cell, "valid JSON"))?
-            }
-        }
+        let json = match self.kind {
+            Kind::Number | Kind::Integer => self.number(cell, origin)?,
+            Kind::Date => serde_json::Value::from(self.date_text(cell, origin)?).to_string(),
+            Kind::Text | Kind::Boolean | Kind::Json => self.read(self.kind, cell, origin)?,
+        };
+        out.extend(json.bytes());
         Ok(())
     }
 
     pub(crate) fn number(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
-        let json = if origin.is_number() {
-            cell.to_owned()
-        } else {
-            self.written_number(cell)?
-        };
-        if self.kind == Kind::Number {
+        let json = self.read(self.kind, cell, origin)?;
+        if origin.is_number() {
             return Ok(json);
         }
 
-        let whole = number::without_zero_fraction(&json).map(str::to_owned);
-        whole.ok_or_else(|| self.wrong(cell, "a whole number"))
-    }
-
-    fn written_number(&self, cell: &str) -> Result<String, Problem> {
-        let wrong = || self.wrong(cell, number::example(self.layout.decimal.unwrap_or('.')));
-        let amount = Amount::split(cell).ok_or_else(wrong)?;
-        if let Some(currency) = amount.currency {
+        if let Some(currency) = Amount::split(cell).and_then(|amount| amount.currency) {
             self.check_unit(cell, currency)?;
         }
-
-        let decimal = self.layout.decimal.or_else(|| amount.decimal());
-        let decimal =
-            decimal.ok_or_else(|| self.ambiguous(cell, "be read as different numbers"))?;
-        let json = amount.to_json(decimal).ok_or_else(wrong)?;
-
-        let is_plain = || number::parse(cell, decimal).is_some() && !number::is_code(cell);
-        if !self.is_stated && !amount::is_credit(cell) && !is_plain() {
+        let unsigned = cell.strip_prefix('+').unwrap_or(cell);
+        let reads_with = |decimal| number::parse(unsigned, decimal).is_some();
+        let is_plain = (reads_with('.') || reads_with(',')) && !number::is_code(cell);
+        if !self.is_stated && !is_plain {
             return Err(self.unstated(cell));
         }
         Ok(json)
     }
 
     pub(crate) fn date_text(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
-        let date = self.date(cell)?;
-        let clock = date
-            .time
-            .as_ref()
-            .map_or("00:00", |time| time.clock.as_str());
-        let offset = self.offset_changes.at(&date.day, clock).or(self.offset);
-        let local_offset = || {
-            offset.ok_or_else(|| Problem::LocalTime {
-                column: self.name.clone(),
-                cell: cell.into(),
-            })
-        };
-
         // A workbook stores midnight like a day without a time.
         let is_among_times = origin == Origin::Date && self.layout.has_times;
-        if self.needs_time.unwrap_or(is_among_times) && date.time.is_none() {
-            return Ok(format!("{}T00:00:00{}", date.day, local_offset()?));
-        }
-
-        // Programs without a type for days write them as midnight.
-        let is_midnight = |time: &Time| {
-            time.offset.is_none() && time.clock.chars().all(|digit| "0:.".contains(digit))
+        let json = if is_among_times && self.field.is_none() && !cell.contains('T') {
+            self.read(Kind::Date, &format!("{cell}T00:00:00"), origin)?
+        } else {
+            self.read(Kind::Date, cell, origin)?
         };
-        if self.needs_time == Some(false) && date.time.as_ref().is_some_and(is_midnight) {
-            return Ok(date.day);
-        }
 
-        let is_local = date.time.as_ref().is_some_and(|time| time.offset.is_none());
-        if is_local && self.offset_changes.skips(&date.day, clock, local_offset()?) {
-            return Err(self.wrong(cell, "a time that exists, because the clocks go forward"));
-        }
-        Ok(date.to_text(offset.unwrap_or_default()))
-    }
-
-    fn date(&self, cell: &str) -> Result<Date, Problem> {
-        // Only a locale can say that a date with points starts with the month.
-        let has_points = cell.trim_start_matches(char::is_numeric).starts_with('.');
-        let has_local_order = self
-            .form
-            .locale
-            .is_some_and(|locale| locale.order.is_some());
-        let ambiguous = || Err(self.ambiguous(cell, "start with the day or the month"));
-        let date = match self.layout.order {
-            Some(Order::MonthFirst) if has_points && !has_local_order => return ambiguous(),
-            Some(_) => date::parse(cell, self.form),
-            None => match date::readings(cell, self.form) {
-                [Some(one), Some(other)] if one != other => return ambiguous(),
-                [one, other] => one.or(other),
-            },
-        };
-        if let Some(date) = date {
-            return Ok(date);
-        }
-
-        let stated = Form {
-            is_stated: true,
-            ..self.form
-        };
-        if date::parse(cell, stated).is_some() {
+        // Forms such as `20261231` and `1.2.26` are as likely to be codes.
+        let mut numbers = cell.split(|c: char| !c.is_ascii_digit());
+        if !self.is_stated && !numbers.any(|digits| digits.len() == 4) {
             return Err(self.unstated(cell));
         }
-
-        let expected = match self.form.order {
-            Order::DayFirst => "a date such as 2026-12-31 or 31/12/2026 09:30",
-            Order::MonthFirst => "a date such as 2026-12-31 or 12/31/2026 09:30",
-        };
-        Err(self.wrong(cell, expected))
+        Ok(json.trim_matches('"').to_owned())
     }
 
-    fn wrong(&self, cell: &str, expected: &'static str) -> Problem {
-        Problem::WrongType {
-            column: self.name.clone(),
-            cell: cell.to_owned(),
-            expected,
-        }
-    }
-
-    fn ambiguous(&self, cell: &str, readings: &'static str) -> Problem {
-        Problem::Ambiguous {
-            column: self.name.clone(),
-            cell: cell.to_owned(),
-            readings,
-        }
+    fn read(&self, kind: Kind, cell: &str, origin: Origin) -> Result<String, Problem> {
+        let field = self.field.as_ref();
+        self.notation
+            .read_cell(&self.name, kind, field, cell, origin.is_number())
     }
 
     fn unstated(&self, cell: &str) -> Problem {

@@ -1,9 +1,9 @@
 //! Gives each column of a layout its field, from its heading and from options such as `--rename`.
 
-use crate::declared::find_field;
 use crate::error::{Error, Problem};
 use crate::header::{COLUMNS_MAX, Header};
 use crate::layout::{ColumnLayout, Layout, invalid};
+use crate::notation::find_field;
 use crate::options::{Options, Totals};
 use crate::row::{field_name, tidy};
 

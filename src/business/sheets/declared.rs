@@ -12,7 +12,7 @@ use crate::error::{Error, Problem, shown};
 use crate::options::Options;
 use crate::reader::{Entry, Outcome};
 use crate::row::field_name;
-use crate::{UtcOffset, json, number};
+use crate::{Zone, json, number};
 
 impl Options {
     /// Returns the space that contains the prefix, if the rulebook declares its fields.
@@ -22,10 +22,10 @@ impl Options {
     }
 
     /// Returns the offset of times without one. UTC is no default if the rulebook has another zone.
-    pub(crate) fn offset(&self) -> Option<UtcOffset> {
+    pub(crate) fn offset(&self) -> Option<Zone> {
         match self.rulebook.as_ref().and_then(|book| book.time_zone()) {
-            None | Some("UTC") => Some(self.utc_offset.unwrap_or_default()),
-            Some(_) => self.utc_offset,
+            None | Some("UTC") => Some(self.utc_offset.clone().unwrap_or_default()),
+            Some(_) => self.utc_offset.clone(),
         }
     }
 
@@ -115,16 +115,6 @@ pub(crate) fn is_required(field: &Field) -> bool {
     !field.is_optional && field.derivation.is_none()
 }
 
-/// Returns the field that a heading means. A space can have both `a_b` and `ab`.
-pub(crate) fn find_field<'a>(fields: &'a [Field], heading: &str) -> Option<&'a Field> {
-    let exact = heading.replace(' ', "_");
-    let mut fields = fields.iter();
-    let found = fields
-        .clone()
-        .find(|field| field.name.eq_ignore_ascii_case(&exact));
-    found.or_else(|| fields.find(|field| means(heading, &field.name)))
-}
-
 pub(crate) fn column_kind(kind: &rulebook::Kind) -> Kind {
     match Form::of(kind) {
         Form::Text | Form::Choice(_) => Kind::Text,
@@ -181,7 +171,7 @@ pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
 
 /// Returns `entry` if it fits the fields of the space that its key lies in.
 pub(crate) fn checked(entry: Entry, options: &Options) -> Outcome {
-    if options.allows_partial_rows {
+    if options.allows_partial_rows || entry.edit.is_some() {
         return Ok(entry);
     }
 

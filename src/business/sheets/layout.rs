@@ -9,7 +9,7 @@ use serde_with::skip_serializing_none;
 use crate::date::Order;
 use crate::error::{Error, Problem};
 use crate::header::{COLUMNS_MAX, HEADING_BYTES_MAX};
-use crate::{Encoding, Kind, Locale, UtcOffset};
+use crate::{Encoding, Kind, Locale, Zone};
 
 /// Leaves room for the most columns that a table can have.
 const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -31,7 +31,7 @@ pub struct Layout {
     pub header_row: Option<u64>,
     pub(crate) locale: Option<Locale>,
     /// The offset of the times that have none.
-    pub utc_offset: Option<UtcOffset>,
+    pub utc_offset: Option<Zone>,
     /// The field whose lines the rows are, if the whole table is one record.
     pub lines: Option<String>,
     /// The columns that give the key in place of the rulebook, counted from 1.

@@ -60,6 +60,24 @@ pub(crate) fn parse(cell: &str, decimal: char) -> Option<Number> {
     })
 }
 
+/// Writes the JSON number `json` without an exponent, and with at least `places` decimals.
+pub(crate) fn written_out(json: &str, places: u8) -> Option<String> {
+    let (mantissa, exponent) = json.split_once(['e', 'E']).unwrap_or((json, "0"));
+    let exponent: i8 = exponent.parse().ok()?;
+    let unsigned = mantissa.strip_prefix('-').unwrap_or(mantissa);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let mut digits = [whole, fraction].concat();
+    if !is_digits(&digits) {
+        return None;
+    }
+
+    let point = whole.len() as isize + isize::from(exponent);
+    let missing = point + isize::from(places) - digits.len() as isize;
+    digits.extend(std::iter::repeat_n('0', missing.max(0).unsigned_abs()));
+    let sign = if unsigned == mantissa { "" } else { "-" };
+    Some(with_point(sign, digits, point))
+}
+
 fn has_groups(whole: &str, grouping: char) -> bool {
     let mut groups = whole.split(grouping);
     let is_first = |group: &str| is_digits(group) && group.len() <= 3 && !group.starts_with('0');

@@ -3,7 +3,7 @@
 use consortium_rulebook::Rulebook;
 
 use crate::layout::invalid;
-use crate::{Encoding, Error, Kind, Layout, OffsetChanges, UtcOffset};
+use crate::{Encoding, Error, Kind, Layout, Zone};
 
 /// Separates the parts of a key that is built from several columns.
 pub(crate) const KEY_JOINT: &str = "/";
@@ -31,9 +31,7 @@ pub struct Options {
     /// The lines of some rows, whose patterns the layout should skip.
     pub skip_like: Vec<u64>,
     /// The offset of the times that have none, unless the layout states it. The default is UTC.
-    pub utc_offset: Option<UtcOffset>,
-    /// The local times from which another offset applies than `utc_offset`.
-    pub offset_changes: OffsetChanges,
+    pub utc_offset: Option<Zone>,
     /// What to do with rows of totals, in place of the layout's `keep_totals`.
     pub totals: Option<Totals>,
     /// The encoding of this file, in place of the layout's.

@@ -11,7 +11,7 @@ use crate::row::Rows;
 use crate::splitter::Splitter;
 use crate::text::{Decoding, Text};
 use crate::workbook::{self, Sheet};
-use crate::{Layout, OffsetChanges, Options, corrections, declared};
+use crate::{Layout, Options, corrections, declared};
 
 /// A file with its proposed layout, which need not give valid records yet.
 pub struct Preview<R> {
@@ -64,9 +64,8 @@ impl<R: Read + Seek> Preview<R> {
     /// Fails if the file cannot be read, or lacks a column that `options` name.
     pub fn of(input: R, mut options: Options) -> Result<Self, Error> {
         options.layout.encoding = options.encoding.or(options.layout.encoding);
-        if let Some(offset) = options.layout.utc_offset {
+        if let Some(offset) = options.layout.utc_offset.clone() {
             options.utc_offset = Some(offset);
-            options.offset_changes = OffsetChanges::default();
         }
 
         let mut notes = Vec::from_iter(declared::note(&options));

@@ -50,7 +50,10 @@ impl Findings {
         let is_key_confirmed = keys.iter().all(|index| all[*index].is_confirmed);
         let mut detector = Detector::new(all.len(), keys.clone(), is_key_confirmed);
         let mut found = Self {
-            surveys: all.iter().map(|column| column.start_survey()).collect(),
+            surveys: all
+                .iter()
+                .map(|column| Survey::new(column.is_stated.then_some(column.kind)))
+                .collect(),
             examples: vec![String::new(); all.len()],
             ..Self::default()
         };
@@ -190,7 +193,7 @@ impl Findings {
             notes.push(format!("the types are {}", types.join(",")));
         }
         if options.offset().is_some() && has_date(|survey| survey.has_local_time) {
-            let note = match (options.utc_offset, options.has_no_flags) {
+            let note = match (&options.utc_offset, options.has_no_flags) {
                 (None, false) => {
                     Some("times are read as UTC. If they are local times, add --utc-offset")
                 }

@@ -5,7 +5,7 @@ use std::io::{Read, Seek};
 use crate::columns::{self, Columns};
 use crate::declared;
 use crate::error::{Error, Problem};
-use crate::export::{Export, FIELD};
+use crate::export::{Edit, Export, FIELD};
 use crate::header::Header;
 use crate::lines::Lines;
 use crate::options::{KEY_JOINT, Options, Totals};
@@ -37,6 +37,8 @@ pub struct Entry {
     pub exported_version: Option<u64>,
     /// The private fields that `value` lacks because they were hidden when it was exported.
     pub hidden_fields: Vec<String>,
+    /// What was edited, if the row comes from the desk's workbook. Nothing else may then change.
+    pub edit: Option<Edit>,
 }
 
 /// An iterator over the entries of a file. It continues after an invalid row, so that the caller
@@ -305,27 +307,7 @@ fn exported_entry(
     header
         .check_width(row, &[])
         .map_err(|problem| problem.at(row.line))?;
-    if export.is_gone(row) {
-        return Ok(None);
-    }
-
-    let name = export.name(row);
-    let fields = declared::fields_of(&name, options);
-    let value = export.value(row, fields, options);
-    let mut entry = if declared::is_whole_key(&name, options) {
-        let value = value.map_err(|problem| problem.at(row.line))?;
-        Entry::new(row.line, name, value)
-    } else {
-        Entry::of(row.line, Ok(name), value, options)?
-    };
-
-    if !fields.is_empty() {
-        let exported = export.value(row, &[], options).ok();
-        entry.untyped_value = exported.filter(|exported| *exported != entry.value);
-    }
-    entry.exported_version = export.version(row, &entry.key);
-    entry.hidden_fields = export.hidden_fields(row);
-    Ok(Some(entry))
+    export.entry(row, options)
 }
 
 /// Joins the `parts` of a key, each of which follows the name of its column.
@@ -374,7 +356,7 @@ impl Entry {
         Ok(Self::new(line, key, value))
     }
 
-    fn new(line: u64, key: Vec<u8>, value: Vec<u8>) -> Self {
+    pub(crate) fn new(line: u64, key: Vec<u8>, value: Vec<u8>) -> Self {
         Self {
             line,
             key,
@@ -383,6 +365,7 @@ impl Entry {
             untyped_value: None,
             exported_version: None,
             hidden_fields: Vec::new(),
+            edit: None,
         }
     }
 }

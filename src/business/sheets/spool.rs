@@ -76,6 +76,7 @@ impl Spool {
         let untyped_value = entry.untyped_value.as_deref().unwrap_or_default();
         write_part(untyped_value, &mut self.file)?;
         write_part(entry.hidden_fields.join(" ").as_bytes(), &mut self.file)?;
+        write_part(&edit_of(entry), &mut self.file)?;
 
         let offset = self.bytes;
         self.bytes += size_of_record(entry);
@@ -121,11 +122,15 @@ impl Spool {
     }
 }
 
+fn edit_of(entry: &Entry) -> Vec<u8> {
+    serde_json::to_vec(&entry.edit).expect("an edit must have a JSON form")
+}
+
 fn size_of_record(entry: &Entry) -> u64 {
     let untyped_bytes = entry.untyped_value.as_ref().map_or(0, Vec::len);
     let hidden_bytes = entry.hidden_fields.join(" ").len();
     let parts_bytes = entry.key.len() + entry.value.len() + untyped_bytes + hidden_bytes;
-    (7 * size_of::<u64>() + parts_bytes) as u64
+    (8 * size_of::<u64>() + parts_bytes + edit_of(entry).len()) as u64
 }
 
 fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
@@ -136,6 +141,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
     let value = read_part(input)?;
     let untyped_value = Some(read_part(input)?).filter(|value| !value.is_empty());
     let hidden_fields = String::from_utf8(read_part(input)?).map_err(io::Error::other)?;
+    let edit = serde_json::from_slice(&read_part(input)?)?;
 
     Ok(Spooled {
         offset,
@@ -147,6 +153,7 @@ fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
             value,
             untyped_value,
             exported_version,
+            edit,
             hidden_fields: hidden_fields
                 .split_whitespace()
                 .map(str::to_owned)

@@ -6,9 +6,9 @@
 
 use std::net::Ipv4Addr;
 
-use crate::amount::{self, Amount};
+use crate::amount::Amount;
 use crate::column::Kind;
-use crate::date::{self, Form, Order};
+use crate::date::{self, Order};
 use crate::row::{Label, Origin};
 use crate::{number, words};
 
@@ -42,7 +42,6 @@ impl Thousands {
 #[derive(Default)]
 pub(crate) struct Survey {
     stated: Option<Kind>,
-    form: Form,
     filled: u64,
     numbers: u64,
     dates: u64,
@@ -74,10 +73,9 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    pub(crate) fn new(stated: Option<Kind>, form: Form) -> Self {
+    pub(crate) fn new(stated: Option<Kind>) -> Self {
         Self {
             stated,
-            form,
             ..Self::default()
         }
     }
@@ -113,7 +111,7 @@ impl Survey {
     }
 
     fn guess(&mut self, line: u64, cell: &str, origin: Origin) {
-        let is_credit = amount::is_credit(cell);
+        let is_credit = false;
         if origin.is_number() {
             self.numbers += 1;
         } else if cell.parse::<Ipv4Addr>().is_ok() {
@@ -123,7 +121,7 @@ impl Survey {
             self.add_number(line, cell);
 
             // Somebody has chosen to store these digits as text, unless a locale explains them.
-            let is_formatted = self.form.locale.is_some() && !number::is_digits(cell);
+            let is_formatted = !number::is_digits(cell);
             if !matches!(origin, Origin::Text | Origin::MergedText) || is_formatted {
                 self.numbers += 1;
             }
@@ -182,9 +180,10 @@ impl Survey {
     }
 
     fn add_date(&mut self, cell: &str) {
-        let readings = date::readings(cell, self.form);
+        let readings =
+            [Order::DayFirst, Order::MonthFirst].map(|order| date::parse(cell, order, None));
         match &readings {
-            [None, None] if !date::has_short_year(cell) => return,
+            [None, None] => return,
             [Some(_), None] => self.days_first += 1,
             [None, Some(_)] => self.months_first += 1,
             _ => {}
@@ -194,7 +193,6 @@ impl Survey {
         let Some(date) = readings.into_iter().flatten().next() else {
             return;
         };
-        self.has_short_year |= date.has_short_year;
         self.has_time |= date.time.is_some();
         self.has_local_time |= date.time.is_some_and(|time| time.offset.is_none());
     }

@@ -25,7 +25,7 @@ pub(crate) struct Records {
     pub(crate) totals_left_out: Vec<String>,
     /// For such a field, the key of one record whose value cannot be added. A filter can skip it.
     pub(crate) totals_blocked_by: BTreeMap<String, String>,
-    /// The 200 largest groups, if `group_by` is given.
+    /// At most 200 groups. The largest come first, unless `sort` names the field of `group_by`.
     pub(crate) groups: Vec<Group>,
     pub(crate) groups_count: usize,
     /// Pass it to `/v1/changes` to learn what changes after this list. If you read several pages,
@@ -53,7 +53,7 @@ pub(crate) struct PartialRecords {
     pub(crate) known_records: Vec<Record>,
     pub(crate) known_count: usize,
     pub(crate) known_totals: BTreeMap<String, PartialSum>,
-    /// The 200 largest groups, if `group_by` is given.
+    /// At most 200 groups. The largest come first, unless `sort` names the field of `group_by`.
     pub(crate) known_groups: Vec<PartialGroup>,
     pub(crate) known_groups_count: usize,
     /// As in a complete list.

@@ -37,13 +37,8 @@ const SKIP_LIKE: Parameter = optional(
 .of::<u64>();
 const UTC_OFFSET: Parameter = optional(
     "utc_offset",
-    "The offset of the file's times that have none, such as `+01:00`. The default is UTC, unless \
-     the rulebook has a time zone.",
-);
-const OFFSET_CHANGES: Parameter = optional(
-    "offset_changes",
-    "The local times from which other offsets apply, with the earliest first, such as \
-     `202603290300+02:00_202610250300+01:00`.",
+    "The zone of the file's times that have no offset, such as `Europe/Paris` or `+01:00`. The \
+     default is UTC, unless the rulebook has a time zone.",
 );
 const DIGEST: Parameter = required(
     "digest",
@@ -67,15 +62,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "Show what importing a spreadsheet would do",
             )
             .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
-            .parameters(&[
-                SPACE,
-                FILE_NAME,
-                EXISTING,
-                LOCALE,
-                UTC_OFFSET,
-                OFFSET_CHANGES,
-                LAYOUT,
-            ])
+            .parameters(&[SPACE, FILE_NAME, EXISTING, LOCALE, UTC_OFFSET, LAYOUT])
             .body::<Attachment>(),
         Route::new(Method::POST, "/v1/spaces/{space}/imports", import)
             .named("importRows", "Import a spreadsheet")
@@ -84,14 +71,7 @@ pub(super) fn routes() -> Vec<Route> {
                  written twice. After an interruption, preview the file again to import the rest.",
             )
             .parameters(&[
-                SPACE,
-                FILE_NAME,
-                EXISTING,
-                LOCALE,
-                DIGEST,
-                UTC_OFFSET,
-                OFFSET_CHANGES,
-                LAYOUT,
+                SPACE, FILE_NAME, EXISTING, LOCALE, DIGEST, UTC_OFFSET, LAYOUT,
             ])
             .body::<Attachment>(),
     ]
@@ -121,7 +101,7 @@ async fn run(call: Call, body: Body, previewed: Option<Digest>) -> Answer<api::I
 
     let layout = layout(parameters)?;
     let utc_offset = parameters.optional("utc_offset")?;
-    let offset_changes = parameters.optional("offset_changes")?.unwrap_or_default();
+
     let (file, permit) = receive(&call, body, FILE_BYTES_MAX).await?;
     let import = Import {
         space: call.space.clone(),
@@ -130,7 +110,6 @@ async fn run(call: Call, body: Body, previewed: Option<Digest>) -> Answer<api::I
         layout,
         skip_like: Vec::new(),
         utc_offset,
-        offset_changes,
         previewed,
     };
     let imported = call.on_thread(async move |call| {

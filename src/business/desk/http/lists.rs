@@ -8,6 +8,8 @@ use axum::extract::{Path, State};
 use axum::http::{Method, Uri};
 use axum::response::NoContent;
 use consortium_rulebook::Month;
+use consortium_sheets::{Locale, Zone};
+use serde_json::{Value, json};
 
 use super::app::{App, JSON_BYTES_MAX, Parameters, parse, read_body};
 use super::guard::Known;
@@ -26,7 +28,7 @@ const FILTER: Parameter = optional(
     "filter",
     "`FIELD:OPERATOR:VALUE`, where the operator is `eq`, `ne`, `lt`, `le`, `gt`, `ge`, \
      `contains`, `starts`, `empty` or `present`. `contains` and `starts` ignore case. For a time, \
-     a date means that whole day in UTC. The field `_key` is the key. All filters must hold.",
+     a date means that whole day. The field `_key` is the key. All filters must hold.",
 )
 .of::<Vec<String>>();
 const SEARCH: Parameter = optional(
@@ -55,6 +57,11 @@ const LOCALE: Parameter = optional(
     "The reader's language, such as `en-GB`. The order, the search, `contains` and `starts` then \
      use what a person sees: labels, local numbers and dates, and key 2 before key 10.",
 );
+const TIME_ZONE: Parameter = optional(
+    "time_zone",
+    "The zone in which times are searched, filtered by day and exported, such as \
+     `Europe/Paris`. The default is UTC.",
+);
 const TOTALS: Parameter = optional(
     "totals",
     "`true` adds the rulebook's totals and formulas to the `fields` of each record. That is \
@@ -68,7 +75,7 @@ const MONTH: Parameter = optional(
 );
 const COLUMN: Parameter = optional(
     "column",
-    "A field to export after the key. The default is all of them.",
+    "A field to export after the key, or `_time`. The default is all fields.",
 )
 .of::<Vec<String>>();
 const KIND: Parameter = in_path(
@@ -78,10 +85,10 @@ const KIND: Parameter = in_path(
 );
 const NAME: Parameter = required("name", "At most 80 characters.");
 const OF_LIST: &[Parameter] = &[
-    SPACE, FILTER, SEARCH, ONLY, SORT, GROUP_BY, OFFSET, LIMIT, LOCALE, TOTALS, MONTH,
+    SPACE, FILTER, SEARCH, ONLY, SORT, GROUP_BY, OFFSET, LIMIT, LOCALE, TIME_ZONE, TOTALS, MONTH,
 ];
 const OF_WORKBOOK: &[Parameter] = &[
-    SPACE, FILTER, SEARCH, ONLY, SORT, LOCALE, TOTALS, MONTH, COLUMN,
+    SPACE, FILTER, SEARCH, ONLY, SORT, LOCALE, TIME_ZONE, TOTALS, MONTH, COLUMN,
 ];
 const SAVED: &str = "/v1/spaces/{space}/saved/{kind}";
 
@@ -134,6 +141,17 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+/// Tells the page how to show and read values. It answers with another locale, and without a zone,
+/// if the desk does not know those of the browser.
+pub(super) async fn notation(uri: Uri) -> Json<Value> {
+    let parameters = Parameters::of(&uri);
+    let locale: Option<Locale> = parameters.optional("locale").unwrap_or_default();
+    let locale = locale.or_else(|| "en-001".parse().ok());
+    let zone: Option<Zone> = parameters.optional("time_zone").unwrap_or_default();
+    let conventions = locale.and_then(Locale::conventions);
+    Json(json!({"locale": locale, "time_zone": zone, "conventions": conventions}))
+}
+
 fn selection(uri: &Uri, described: &[Parameter]) -> Result<Selection, Problem> {
     let in_query = described.iter().filter(|known| known.location == "query");
     let parameters = Parameters::only(uri, &Vec::from_iter(in_query.map(|known| known.name)))?;
@@ -149,6 +167,7 @@ fn selection(uri: &Uri, described: &[Parameter]) -> Result<Selection, Problem> {
         sort: parameters.optional("sort")?.unwrap_or_default(),
         group_by: parameters.optional("group_by")?,
         locale: parameters.optional("locale")?,
+        time_zone: parameters.optional("time_zone")?.unwrap_or_default(),
         offset: parameters.optional("offset")?.unwrap_or(0),
         limit: parameters.optional("limit")?.unwrap_or(ROWS_DEFAULT),
         figures: None,

@@ -31,6 +31,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
     let mut router = Router::new()
         .route("/", get(entry_page))
         .route("/page/{*name}", get(page_file))
+        .route("/notation.json", get(lists::notation))
         .route(sign_in::CALLBACK, get(sign_in::finish))
         .route("/sign-out/back-channel", post(sign_out::end_for_provider));
 

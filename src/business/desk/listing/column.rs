@@ -14,7 +14,7 @@ use crate::json::{Json, is_numeric};
 use crate::problem::{Code, Problem};
 use crate::spaces::text_of;
 
-pub(super) const DAY_US: i128 = 86_400_000_000;
+const DAY_US: i128 = 86_400_000_000;
 /// The calendar repeats after this many years, which have this many days.
 const CYCLE_YEARS: u32 = 2000;
 const CYCLE_DAYS: i128 = 730_485;
@@ -93,7 +93,7 @@ impl<'a> Column<'a> {
         } else if field.kind == Kind::Boolean {
             matches!(text, "true" | "false")
         } else if field.kind == Kind::Date {
-            day_of(text).is_some()
+            is_day(text)
         } else {
             !self.is_measured()
         }
@@ -128,11 +128,7 @@ impl<'a> Column<'a> {
     }
 
     /// Returns the text that the reader sees.
-    pub(super) fn shown<'r>(
-        self,
-        row: Visible<'r>,
-        language: &'r Language<'_>,
-    ) -> Option<Cow<'r, str>>
+    pub(super) fn shown<'r>(self, row: Visible<'r>, language: &'r Language) -> Option<Cow<'r, str>>
     where
         'a: 'r,
     {
@@ -144,9 +140,9 @@ impl<'a> Column<'a> {
     }
 
     /// Returns a cell that has the place of `row` in a list that is sorted by this column.
-    pub(super) fn sort_cell<'r>(self, row: Visible<'r>, language: &Language<'_>) -> Cell<'r> {
+    pub(super) fn sort_cell<'r>(self, row: Visible<'r>, language: &Language) -> Cell<'r> {
         // A program continues a list after its last key, which needs the order of the bytes.
-        let is_stored_key = matches!(self, Self::Key) && !language.is_personal();
+        let is_stored_key = matches!(self, Self::Key) && !language.is_personal;
         if is_stored_key || self.is_measured() {
             return self.cell(row);
         }
@@ -176,7 +172,7 @@ impl<'a> Column<'a> {
 }
 
 /// Returns what a list shows for `value`, which is a name for a document and a count for lines.
-pub(super) fn text_of_value<'v>(field: &Field, value: &'v Json) -> Option<Cow<'v, str>> {
+fn text_of_value<'v>(field: &Field, value: &'v Json) -> Option<Cow<'v, str>> {
     match value {
         Json::Array(lines) if matches!(field.kind, Kind::Lines(_)) => {
             Some(lines.len().to_string().into())
@@ -206,10 +202,8 @@ pub(super) fn time_of(text: &str) -> Option<i128> {
     Some(i128::from(later_us) - CYCLE_DAYS * DAY_US)
 }
 
-/// Returns the days since 1970, if `text` has the form 2027-01-31, in which dates compare as text.
-pub(super) fn day_of(text: &str) -> Option<i128> {
-    if !matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _]) {
-        return None;
-    }
-    Some(time_of(&format!("{text}T00:00:00Z"))? / DAY_US)
+/// Returns whether `text` has the form 2027-01-31, in which dates compare as text.
+pub(super) fn is_day(text: &str) -> bool {
+    matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _])
+        && time_of(&format!("{text}T00:00:00Z")).is_some()
 }

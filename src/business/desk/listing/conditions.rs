@@ -11,9 +11,9 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
 
 use super::Selection;
-use super::column::{Cell, Column, DAY_US, day_of};
+use super::column::{Cell, Column, is_day};
 use super::language::Language;
-use super::search::Word;
+use super::search::Term;
 use crate::access::view::{View, Visible};
 use crate::api::Lack;
 use crate::mirror::row::Row;
@@ -27,8 +27,8 @@ const TERMS_MAX: usize = 16;
 enum Test<'a> {
     /// The cell compares with this one in one of these ways.
     Compare(Cell<'a>, &'static [Ordering]),
-    /// The same for a time and a whole day in UTC, counted from 1970.
-    CompareDay(i128, &'static [Ordering]),
+    /// The same for a time and a whole day in the reader's time zone.
+    CompareDay(&'a str, &'static [Ordering]),
     Contains(Cow<'a, str>),
     Starts(Cow<'a, str>),
     IsEmpty(bool),
@@ -45,13 +45,13 @@ pub(super) enum Verdict {
 /// The conditions of a list.
 pub(super) struct Conditions<'a> {
     pub(super) range: KeyRange,
-    pub(super) language: Language<'a>,
+    pub(super) language: Language,
     pub(super) view: &'a View<'a>,
     /// The prefixes whose rows the caller has asked to leave out. They do not overlap.
     skipped_prefixes: BTreeSet<Bytes>,
     /// The filters that `range` does not stand for.
     filters: Vec<(Column<'a>, Test<'a>)>,
-    words: Vec<Word>,
+    words: Vec<Term>,
     /// The search and those filters, as they were written.
     terms: Vec<&'a str>,
 }
@@ -70,10 +70,10 @@ impl<'a> Conditions<'a> {
             )));
         }
 
-        let language = Language::new(selection.locale.as_ref(), book)?;
+        let language = Language::new(selection, book)?;
         let mut conditions = Self {
             range: KeyRange::default(),
-            words: Word::all_in(&selection.search, &language),
+            words: Term::all_in(&selection.search, &language),
             language,
             view,
             skipped_prefixes: BTreeSet::new(),
@@ -119,16 +119,15 @@ impl<'a> Conditions<'a> {
 
     /// Returns a digest of all that decides which rows match, and their order by `column`.
     pub(super) fn digest(&self, column: Column<'_>) -> Digest {
-        let shown = self
-            .view
-            .fields()
-            .map(|field| (&field.name, &field.kind, &field.choice_labels));
+        let fields = self.view.fields();
+        let shown =
+            fields.map(|field| (&field.name, &field.kind, &field.unit, &field.choice_labels));
         let inputs = (
             &self.terms,
             &self.skipped_prefixes,
             column.name(),
             Vec::from_iter(shown),
-            self.language.fingerprint(),
+            &self.language.fingerprint,
         );
         sha256(&[format!("{inputs:?}").as_bytes()])
     }
@@ -189,7 +188,7 @@ fn range_of(key: Bytes, orderings: &[Ordering]) -> KeyRange {
 fn parse_filter<'a>(
     text: &'a str,
     view: &View<'a>,
-    language: &Language<'_>,
+    language: &Language,
 ) -> Result<(Column<'a>, Test<'a>), Problem> {
     use Ordering::{Equal, Greater, Less};
 
@@ -215,10 +214,8 @@ fn parse_filter<'a>(
         }
     };
 
-    if column.is_time()
-        && let Some(day) = day_of(value)
-    {
-        return Ok((column, Test::CompareDay(day, orderings)));
+    if column.is_time() && is_day(value) {
+        return Ok((column, Test::CompareDay(value, orderings)));
     }
 
     let cell = column.cell_of(value.into());
@@ -230,7 +227,7 @@ fn parse_filter<'a>(
 }
 
 impl Test<'_> {
-    fn holds(&self, column: Column<'_>, row: Visible<'_>, language: &Language<'_>) -> bool {
+    fn holds(&self, column: Column<'_>, row: Visible<'_>, language: &Language) -> bool {
         match self {
             Self::Contains(word) => column
                 .shown(row, language)
@@ -247,13 +244,14 @@ impl Test<'_> {
                     orderings.contains(&cell.cmp(other))
                 }
             },
-            Self::CompareDay(day, orderings) => match column.cell(row) {
-                Cell::Empty => **orderings == [Ordering::Less, Ordering::Greater],
-                Cell::Text(_) | Cell::Collated(_) => false,
-                Cell::Number((time_us, _)) => {
-                    orderings.contains(&time_us.div_euclid(DAY_US).cmp(day))
-                }
-            },
+            Self::CompareDay(day, orderings) => {
+                let Some(time) = column.text(row) else {
+                    return **orderings == [Ordering::Less, Ordering::Greater];
+                };
+                let local = language.notation.local_time(&time);
+                let own_day = local.as_ref().and_then(|local| local.get(..day.len()));
+                own_day.is_some_and(|own_day| orderings.contains(&own_day.cmp(day)))
+            }
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Found<'a> {
     pub(super) matches: Vec<Arc<Matches>>,
     column: Column<'a>,
     view: &'a View<'a>,
-    language: Language<'a>,
+    language: Language,
 }
 
 pub(super) type Group = (Option<String>, Totals);
@@ -114,9 +114,9 @@ impl<'a> Found<'a> {
         page.cloned().collect()
     }
 
-    /// Returns the totals for each value of `column`, with the largest group first, and the reasons
-    /// why some rows are in none of them.
-    pub(super) fn groups(&self, column: Column<'_>) -> (Vec<Group>, Lacks) {
+    /// Returns the totals for each value of `column`, and the reasons why some rows are in none of
+    /// them. The largest group comes first, unless the list is sorted by the same column.
+    pub(super) fn groups(&self, column: Column<'_>, sort: &str) -> (Vec<Group>, Lacks) {
         let space = self.view.space();
         let mut groups = BTreeMap::new();
         let mut ungrouped = Lacks::new();
@@ -144,9 +144,10 @@ impl<'a> Found<'a> {
                     visible = outline;
                 }
 
-                let (_, totals) = groups.entry(column.cell(visible)).or_insert_with(|| {
+                let (_, (_, totals)) = groups.entry(column.cell(visible)).or_insert_with(|| {
                     let value = column.text(visible).map(Cow::into_owned);
-                    (value, Totals::of([], space))
+                    let place = column.sort_cell(visible, &self.language);
+                    (place, (value, Totals::of([], space)))
                 });
                 match doubt {
                     Some(lack) => totals.add_doubt(lack, Some(&row.key)),
@@ -156,7 +157,14 @@ impl<'a> Found<'a> {
         }
 
         let mut groups = Vec::from_iter(groups.into_values());
-        groups.sort_by_key(|(_, totals)| Reverse(totals.known_count));
-        (groups, ungrouped)
+        if sort == column.name() {
+            groups.sort_by(|(one, _), (other, _)| one.cmp(other));
+        } else if sort.strip_prefix('-') == Some(column.name()) {
+            groups.sort_by(|(one, _), (other, _)| other.cmp(one));
+        } else {
+            groups.sort_by_key(|(_, (_, totals))| Reverse(totals.known_count));
+        }
+        let groups = groups.into_iter().map(|(_, group)| group);
+        (groups.collect(), ungrouped)
     }
 }

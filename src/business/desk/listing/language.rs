@@ -4,34 +4,36 @@
 //! without one comes from a program, which sees the stored values.
 
 use std::borrow::Cow;
-use std::ops::RangeInclusive;
 
 use consortium_rulebook::{Field, Rulebook};
+use consortium_sheets::{Notation, Word};
 use icu_collator::options::{CollatorOptions, Strength};
 use icu_collator::preferences::CollationNumericOrdering;
 use icu_collator::{CollatorBorrowed, CollatorPreferences};
 use icu_locale_core::Locale;
 use unicode_normalization::UnicodeNormalization;
 
+use super::Selection;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 
 /// Texts are ordered by this much of their beginning, which bounds the work for a row.
 const SORTED_BYTES_MAX: usize = 1024;
-/// The accents of the European alphabets. The marks of other scripts, such as Thai, are vowels.
-const ACCENTS: RangeInclusive<char> = '\u{300}'..='\u{36f}';
 
-pub(super) struct Language<'a> {
-    locale: Option<&'a Locale>,
-    rulebook: Option<&'a Rulebook>,
+pub(super) struct Language {
+    pub(super) notation: Notation,
+    pub(super) is_personal: bool,
+    /// It differs between any two languages that give different lists.
+    pub(super) fingerprint: String,
     collator: CollatorBorrowed<'static>,
 }
 
-impl<'a> Language<'a> {
-    pub(super) fn new(locale: Option<&'a Locale>, book: &'a Book) -> Result<Self, Problem> {
+impl Language {
+    pub(super) fn new(selection: &Selection, book: &Book) -> Result<Self, Problem> {
+        let tag = selection.locale.map(|locale| locale.to_string());
         let mut preferences = CollatorPreferences::default();
-        if let Some(locale) = locale {
-            preferences = locale.into();
+        if let Some(tag) = &tag {
+            preferences = Locale::try_from_str(tag).map_err(Problem::internal)?.into();
             preferences.numeric_ordering = Some(CollationNumericOrdering::True);
         }
 
@@ -41,36 +43,22 @@ impl<'a> Language<'a> {
         let collator = CollatorBorrowed::try_new(preferences, options)
             .map_err(|_| Code::Invalid.because("the desk cannot sort in this locale"))?;
 
+        let rulebook = book.rulebook.as_ref();
+        let zone = &selection.time_zone;
         Ok(Self {
-            locale,
-            rulebook: book.rulebook.as_ref(),
+            notation: Notation::new(selection.locale, zone.clone(), rulebook),
+            is_personal: tag.is_some(),
+            fingerprint: format!("{tag:?} {zone} {:?}", rulebook.map(Rulebook::labels)),
             collator,
         })
     }
 
-    pub(super) fn is_personal(&self) -> bool {
-        self.locale.is_some()
-    }
-
-    /// Returns a text that differs between any two languages that give different lists.
-    pub(super) fn fingerprint(&self) -> String {
-        format!("{:?}", (self.locale, self.rulebook.map(Rulebook::labels)))
-    }
-
-    /// Returns how the person writes numbers and dates, if that is known.
-    pub(super) fn conventions(&self) -> Option<consortium_sheets::Locale> {
-        let id = &self.locale?.id;
-        let regional = id.region.map(|region| format!("{}-{region}", id.language));
-        let mut tags = regional.into_iter().chain([id.language.to_string()]);
-        tags.find_map(|tag| tag.parse().ok())
-    }
-
     /// Returns what the reader sees for `value`, such as the full name of a company.
     pub(super) fn label<'v>(&'v self, field: &'v Field, value: &'v str) -> &'v str {
-        match self.rulebook {
-            Some(rulebook) if self.is_personal() => rulebook.label_of(field, value),
-            Some(_) | None => value,
+        if self.is_personal {
+            return self.notation.label(field, value);
         }
+        value
     }
 
     /// Returns bytes that compare as `text` does in this language.
@@ -81,20 +69,15 @@ impl<'a> Language<'a> {
         key
     }
 
-    /// Returns `text` without the differences that a search ignores. These are its case, its
-    /// Unicode form and, for a person, its accents.
+    /// Returns `text` without the differences that a search ignores. For a program, these are only
+    /// its case and its Unicode form.
     pub(super) fn fold<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        if text.is_ascii() {
-            if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-                return text.to_ascii_lowercase().into();
-            }
-            return text.into();
+        if self.is_personal || text.is_ascii() {
+            return Word::fold(text);
         }
 
         // The Turkish İ becomes an i with a combining dot, which users do not type in a search.
         let lower = text.to_lowercase().replace("i\u{307}", "i");
-        let is_ignored = |letter: &char| self.is_personal() && ACCENTS.contains(letter);
-        let letters = lower.nfd().filter(|letter| !is_ignored(letter));
-        Cow::Owned(letters.nfc().collect())
+        Cow::Owned(lower.replace('ς', "σ").nfc().collect())
     }
 }

@@ -20,7 +20,7 @@ mod workbook;
 
 use std::sync::{Arc, RwLockReadGuard};
 
-use icu_locale_core::Locale;
+use consortium_sheets::{Locale, Zone};
 
 use self::column::Column;
 use self::conditions::Conditions;
@@ -57,6 +57,7 @@ pub(crate) struct Selection {
     pub(crate) group_by: Option<String>,
     /// The locale of the person who reads the list.
     pub(crate) locale: Option<Locale>,
+    pub(crate) time_zone: Zone,
     pub(crate) offset: usize,
     pub(crate) limit: usize,
     /// The figures that the rows have as further fields, if the caller has asked for them.
@@ -284,7 +285,7 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
         rows = found.page(selection);
         totals = found.totals();
         if let Some(name) = &selection.group_by {
-            (groups, ungrouped) = found.groups(Column::named(name, view)?);
+            (groups, ungrouped) = found.groups(Column::named(name, view)?, &selection.sort);
         }
     }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use calamine::{Data, Reader, Xlsx};
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_rulebook::Rulebook;
+use consortium_sheets::ListColumn;
 
 use super::column::time_of;
 use super::conditions::Verdict;
@@ -128,14 +129,14 @@ fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
 
         let all = select("", "", 0, 9);
         let found = find(&table, &all, &book, view);
-        let (groups, ungrouped) = found.groups(Column::named("status", view).unwrap());
+        let (groups, ungrouped) = found.groups(Column::named("status", view).unwrap(), "");
         assert!(ungrouped.is_empty());
         assert_eq!(groups[0].1.show(view)["net"], "5");
         let partial = &groups[1].1.show_partly(view)["net"];
         assert_eq!((&partial.known, partial.lacks), (&None, Some(lack)));
         assert_eq!(partial.key.as_deref(), Some("7"));
 
-        let (groups, ungrouped) = found.groups(Column::named("net", view).unwrap());
+        let (groups, ungrouped) = found.groups(Column::named("net", view).unwrap(), "");
         assert_eq!(groups.len(), 1);
         assert!(ungrouped.contains_key(&lack));
     }
@@ -279,6 +280,8 @@ payee = "member"
 town = "text"
 net = { type = "decimal", places = 2, unit = "GBP", label = "Net sum" }
 day = "date"
+sent = "time"
+is_paid = "boolean"
 items = { lines = { remark = "text", scan = "document" } }
 "#;
 
@@ -304,11 +307,12 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
         ),
         (
             "2",
-            r#"{"payee":"bob","town":"Ystad","net":750,"day":"2027-06-16"}"#,
+            r#"{"payee":"bob","town":"Ystad","net":750,"day":"2027-06-16","is_paid":true}"#,
         ),
         (
             "10",
-            r#"{"town":"O\u0308rebro","items":[{"scan":{"name":"a.pdf","at":"beef"}}]}"#,
+            r#"{"town":"O\u0308rebro","items":[{"scan":{"name":"a.pdf","at":"beef"}}],
+                "sent":"2027-07-31T23:30:00Z","is_paid":false}"#,
         ),
     ]);
     let view = &whole(&book);
@@ -338,9 +342,14 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
         ("en-GB", "", "6 Jun 2027", "", "1"),
         ("en-US", "", "Jun 16, 2027", "", "2"),
         ("de", "", "Juni 2027", "", "1 2"),
+        ("en-GB", "", "yes", "", "2"),
+        ("en-GB", "", "1 Aug 2027", "", "10"),
+        ("en-GB", "", "31 Jul 2027", "", ""),
+        ("en-GB", "sent:eq:2027-08-01", "", "", "10"),
     ] {
         let selection = Selection {
             locale: locale.parse().ok(),
+            time_zone: "Europe/London".parse().unwrap(),
             search: search.into(),
             ..select(filters, sort, 0, 9)
         };
@@ -350,19 +359,33 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
     }
 
     let all = select("", "", 0, 9);
-    let (groups, _) = find(&table, &all, &book, view).groups(Column::named("town", view).unwrap());
+    let (groups, _) =
+        find(&table, &all, &book, view).groups(Column::named("town", view).unwrap(), "");
     assert!(
         groups
             .iter()
             .map(|(_, totals)| totals.known_count)
             .eq([2, 1])
     );
+
+    for (sort, towns) in [
+        ("town", ["Örebro", "Ystad"]),
+        ("-town", ["Ystad", "Örebro"]),
+    ] {
+        let town = Column::named("town", view).unwrap();
+        let (groups, _) = find(&table, &all, &book, view).groups(town, sort);
+        let values = Vec::from_iter(groups.into_iter().filter_map(|(value, _)| value));
+        assert_eq!(values, towns);
+    }
 }
 
 fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
     let rows = Vec::from_iter(table.rows(Default::default()).cloned());
     let gaps = [Gap::new(Lack::Closed, "2026 is closed".into())];
-    let file = workbook::write(book, view, &Vec::from_iter(view.fields()), &rows, &gaps).unwrap();
+    let mut columns = workbook::columns_named(&[], view).unwrap();
+    let is_shown = |column: &ListColumn<'_>| !matches!(column, ListColumn::Field(field) if ["sent", "is_paid"].contains(&&*field.name));
+    columns.retain(is_shown);
+    let file = workbook::write(book, view, columns, &Zone::default(), &rows, &gaps).unwrap();
     let sheets = Xlsx::new(Cursor::new(file)).unwrap().worksheets();
     let cells = sheets
         .iter()
@@ -399,8 +422,16 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
         panic!("there are {} sheets", sheets.len());
     };
     assert_eq!(
-        bills[0],
-        ["Key", "Payee", "Town", "Net sum (GBP)", "Day", "Warning"]
+        bills[0][..7],
+        [
+            "Key",
+            "Payee",
+            "Town",
+            "Net sum (GBP)",
+            "Day",
+            "Items",
+            "Warning"
+        ]
     );
     assert_eq!(bills[1][..3], ["007", "Foundry", "=1+1"]);
     assert_eq!(bills[1][3], Data::Float(18.75));
@@ -413,8 +444,8 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
     );
     assert_eq!(bills[3][3], "(erased)");
     assert_eq!(bills[5][2], "(in breach)");
-    assert_eq!(bills[5][5], "the sum is too high");
-    assert!(bills[4][2].to_string().ends_with("(cut off)"));
+    assert_eq!(bills[5][6], "the sum is too high");
+    assert!(bills[4][2].to_string().ends_with("(truncated)"));
     assert_eq!(items[1], ["2", "1e3", "a.pdf"]);
     assert_eq!(gaps[1], ["2026 is closed"]);
 
@@ -425,5 +456,15 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
         &View::new(&grant, Right::Read, &book, "bills").unwrap(),
     );
     assert_eq!(narrow.len(), 2);
-    assert_eq!(narrow[1][0], ["Key", "Payee", "Town", "Day", "Warning"]);
+    assert_eq!(
+        narrow[1][0],
+        [
+            "Key",
+            "Payee",
+            "Town",
+            "Day",
+            "Warning",
+            "Stamp of the export"
+        ]
+    );
 }

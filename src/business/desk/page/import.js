@@ -12,7 +12,7 @@ import { company, companyName, shownField, shownValue, valueIn } from "./cells.j
 import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
 import { termOf } from "./draft.js";
 import { LayoutEditor, setting } from "./import-layout.js";
-import { count, number } from "./locale.js";
+import { count, number, TIME_ZONE } from "./locale.js";
 import { approvalNote, showReview } from "./review.js";
 import { inTurns, Latest } from "./waiting.js";
 
@@ -37,10 +37,6 @@ const EXISTING = [
   ["update", "Update these columns"],
   ["replace", "Replace the whole record"],
 ];
-
-/** The changes of the time zone are listed from 1970 until then, which keeps the address short. */
-const ZONE_END_MINUTE = Date.UTC(2060, 0) / 60_000;
-const WEEK_MINUTES = 7 * 24 * 60;
 
 /** @param {Preview} preview @param {boolean} isUpdate */
 function figures({ created, replaced, unchanged, kept }, isUpdate) {
@@ -108,31 +104,6 @@ function readerList({ new_readers }) {
   );
   return warning("This shares private fields.", el("ul", {}, items));
 }
-
-/** Returns the parameters with which the desk reads times in the browser's zone, as a form does. */
-function timeZone() {
-  const offsetAt = (/** @type {number} */ minute) =>
-    -Math.round(new Date(minute * 60_000).getTimezoneOffset());
-  const written = (/** @type {number} */ offset) =>
-    (offset < 0 ? "-" : "+") + digitsOf(Math.abs(offset)).slice(-4);
-
-  const changes = [];
-  for (let start = 0; start < ZONE_END_MINUTE; start += WEEK_MINUTES) {
-    const before = offsetAt(start);
-    const after = offsetAt(start + WEEK_MINUTES);
-    if (before === after) continue;
-
-    let minute = start;
-    for (const step of [24 * 60, 60, 1]) while (offsetAt(minute + step) === before) minute += step;
-    // A repeated local time gets the earlier offset, as in a form. The desk refuses a skipped one.
-    changes.push(digitsOf(minute + 1 + Math.max(before, after)) + written(after));
-  }
-  return { utc_offset: written(offsetAt(0)), offset_changes: changes.join("_") || undefined };
-}
-
-/** Writes a number of minutes since 1970 in the form 202603290300. @param {number} minute */
-const digitsOf = (minute) =>
-  new Date(minute * 60_000).toISOString().slice(0, 16).replace(/\D/g, "");
 
 /** @param {Compared} row @param {string} name @param {Field | undefined} field */
 function sampleCell(row, name, field) {
@@ -215,7 +186,7 @@ function openImport(space, file, onDone) {
   /** @type {Preview | null} */
   let shown = null;
 
-  const zone = timeZone();
+  const zone = { utc_offset: TIME_ZONE };
   const settings = () => ({
     ...zone,
     name: file.name,

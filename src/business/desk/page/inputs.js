@@ -10,7 +10,7 @@ import { choiceLabel, companyName, isGallery, isSame } from "./cells.js";
 import { choice, uniqueId } from "./controls.js";
 import { documentInput, galleryInput } from "./file-inputs.js";
 import { LinesInput } from "./lines.js";
-import { affixesOf, amount, count, readAmount, readDay } from "./locale.js";
+import { affixesOf, amount, count, readAmount, readDay, readTime } from "./locale.js";
 import { session, spaceNamed } from "./session.js";
 import { Latest, TYPING_MS } from "./waiting.js";
 
@@ -25,6 +25,8 @@ import { Latest, TYPING_MS } from "./waiting.js";
  * @property {(index: number) => number} [numberOf] Finds a line that `read` returns in the grid.
  */
 
+/** An iPhone's keyboard for decimals has no minus sign, so a credit could not be typed there. */
+const AMOUNT_KEYBOARD = CSS.supports("-webkit-touch-callout", "none") ? "text" : "decimal";
 const SUGGESTIONS_MAX = 20;
 /** Accents, Korean vowels and Japanese sound marks that are stored apart from their letters. */
 const COMBINING = /[\u0300-\u036f]|[\u1160-\u11ff]|[\u3099-\u309a]/;
@@ -76,7 +78,7 @@ function number(field, written, blank) {
   // A field of the type "number" would round long numbers, and ignore mistyped ones.
   const bare = { type: field.type };
   const initial = amount(written, bare);
-  const control = textField({ placeholder: blank }, initial);
+  const control = textField({ placeholder: blank, inputmode: AMOUNT_KEYBOARD }, initial);
   const [before, after] = affixesOf(field.unit).map((affix) => affix && soft(affix.trim()));
   const element = el("div", { class: "measured" }, before, control, after);
   if (field.unit) control.title = `In ${field.unit}`;
@@ -151,11 +153,7 @@ function localTime(value) {
     const isSkipped = new Date(control.value).getHours() !== Number(hour);
     return isSkipped ? "This time does not exist, because the clocks go forward." : undefined;
   };
-  const fromCell = (/** @type {string} */ cell) => {
-    const [, date = "", time] = /^(.{8,12})[ T](\d\d:\d\d(?::(?!00)\d\d)?)(:00)?$/.exec(cell) ?? [];
-    return readDay(date)?.concat("T", time);
-  };
-  return { ...plain(control, fromCell), read, doubt };
+  return { ...plain(control, readTime), read, doubt };
 }
 
 /** Suggests the keys of the other space while the person types. @param {Field} field */

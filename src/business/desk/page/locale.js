@@ -1,43 +1,51 @@
 // @ts-check
-// Writes and reads numbers and dates in the notation of the person's browser.
+// Writes and reads numbers and dates in the person's locale.
 //
-// A number stays a string of digits, so nothing is rounded. Only the person's own notation is read,
-// because `1.250` means different numbers in different countries.
+// The desk sends the conventions (see `src/business/sheets/conventions.rs`), so that it finds and
+// imports whatever the page shows. A number stays a string of digits, so nothing is rounded. Only
+// the person's own notation is read, because `1.250` means different numbers in other countries.
 
 /** @typedef {{type?: string, places?: number, unit?: string}} Measure A field or a total. */
+/**
+ * @typedef {object} Conventions
+ * @property {string} decimal
+ * @property {string} group
+ * @property {number} group_digits
+ * @property {number} grouped_digits_min
+ * @property {"day_first" | "month_first" | null} order
+ * @property {string[]} days
+ * @property {string[]} times
+ * @property {string} currencies
+ */
 
-export const LOCALE = new Intl.NumberFormat().resolvedOptions().locale;
+const { locale, timeZone = "" } = new Intl.DateTimeFormat().resolvedOptions();
+const wanted = new URLSearchParams({ locale, time_zone: timeZone });
+/** @type {{locale: string, time_zone: string | null, conventions: Conventions}} */
+const notation = await (await fetch(`/notation.json?${wanted}`)).json();
+const { decimal, group, order, days, times, ...conventions } = notation.conventions;
+
 /** A number as the desk writes it. The limits keep a partner's digits cheap to show. */
 export const NUMBER = /^(-?)(\d{1,80})(?:\.(\d{1,80}))?$/;
-
-/** Partners must be able to compare what they see, so all use the same digits and calendar. */
-const COMMON = { numberingSystem: "latn", calendar: "gregory" };
-const NUMBERS = new Intl.NumberFormat(LOCALE, COMMON);
-const POINT = NUMBERS.format(0.5)[1];
-const CURRENCIES = new Set(Intl.supportedValuesOf("currency"));
+const GROUP_STARTS = new RegExp(`\\B(?=(\\d{${conventions.group_digits}})*\\d{3}$)`, "g");
 /** Digits without groups, in groups of three, or in India's groups. A space separates them. */
 const WHOLE = /^(\d*|[1-9]\d{0,2}( \d{3})+|[1-9]\d?( \d\d)+ \d{3})$/;
-const GROUP_SEPARATORS = POINT === "." ? /[,'’]/g : /[.'’]/g;
+const GROUP_SEPARATORS = decimal === "." ? /[,'’]/g : /[.'’]/g;
+const CURRENCIES = new Set(Intl.supportedValuesOf("currency"));
 
-/** A month has its name, so that nobody takes it for the day. */
-const dateFormat = (/** @type {Intl.DateTimeFormatOptions} */ options) =>
-  new Intl.DateTimeFormat(LOCALE, {
-    ...COMMON,
-    day: "numeric",
-    month: "short",
-    year: "numeric",
-    ...options,
-  });
-const DAYS = dateFormat({ timeZone: "UTC" });
-const MINUTES = dateFormat({ hour: "numeric", minute: "2-digit" });
-const SECONDS = dateFormat({
-  hour: "numeric",
-  minute: "2-digit",
-  second: "2-digit",
-  timeZoneName: "shortOffset",
-});
+/** @param {number | string} value */
+const twoDigits = (value) => String(value).padStart(2, "0");
 
-/** `Intl` uses special spaces and marks, which the page would flag. @param {string} text */
+/** Returns the offset of the person's clock, such as `+01:00`. @param {Date} date */
+function offsetAt(date) {
+  const minutes = Math.round(Math.abs(date.getTimezoneOffset()));
+  const sign = date.getTimezoneOffset() > 0 ? "-" : "+";
+  return `${sign}${twoDigits(Math.floor(minutes / 60))}:${twoDigits(minutes % 60)}`;
+}
+
+export const LOCALE = notation.locale;
+export const TIME_ZONE = notation.time_zone ?? offsetAt(new Date());
+
+/** Replaces special spaces and marks, which the page would flag. @param {string} text */
 const visible = (text) => text.replace(/\p{Cf}/gu, "").replace(/\s/g, " ");
 
 /** A format is slow to create, and a list needs it for each row. @type {Map<string, string[]>} */
@@ -51,8 +59,12 @@ export function affixesOf(unit = "") {
 
   /** @type {Intl.NumberFormatOptions} */
   const style = unit === "%" ? { style: "percent" } : { style: "currency", currency: unit };
-  const zero = new Intl.NumberFormat(LOCALE, { ...COMMON, ...style }).format(0);
-  const found = visible(zero).split(/0(?:.0+)?/);
+  const zero = new Intl.NumberFormat(LOCALE, { numberingSystem: "latn", ...style }).format(0);
+  const local = visible(zero).split(/0(?:.0+)?/);
+
+  // The desk must be able to read the symbol.
+  const names = conventions.currencies.split(",").find((names) => names.startsWith(unit)) ?? "%";
+  const found = names.split(" ").includes(local.join("").trim()) ? local : ["", ` ${unit}`];
   affixes.set(unit, found);
   return found;
 }
@@ -64,9 +76,10 @@ export function amount(digits, { type, places = 0, unit } = {}) {
   if (!whole || (type === "integer" && !unit)) return digits;
 
   const [before, after] = affixesOf(unit);
-  const grouped = visible(NUMBERS.format(BigInt(whole)));
+  const hasGroups = whole.length >= conventions.grouped_digits_min;
+  const grouped = hasGroups ? whole.replace(GROUP_STARTS, group) : whole;
   const decimals = fraction.padEnd(places, "0");
-  return sign + before + grouped + (decimals && POINT + decimals) + after;
+  return sign + before + grouped + (decimals && decimal + decimals) + after;
 }
 
 /** @param {number} value */
@@ -90,8 +103,8 @@ export function readAmount(typed, { unit = "" }) {
   const [grouped, fraction = "", ...rest] = text
     .replace(/^ *[-+]?/, "")
     .trim()
-    .split(POINT);
-  const whole = grouped.replace(GROUP_SEPARATORS, " ");
+    .split(decimal);
+  const whole = grouped.replace(GROUP_SEPARATORS, " ").replaceAll(group, " ");
   const isNumber = WHOLE.test(whole) && /^\d*$/.test(fraction) && rest.length === 0;
   if (!isNumber || whole + fraction === "") return undefined;
 
@@ -99,33 +112,67 @@ export function readAmount(typed, { unit = "" }) {
   return sign + digits + (fraction && `.${fraction}`);
 }
 
+/** @param {string} pattern @param {Record<string, string | undefined>} parts */
+const filled = (pattern, parts) => pattern.replace(/\{(\w+)\}/g, (_, name) => parts[name] ?? "");
+
+/** Returns the parts with which one of `patterns` gives `text`, and that pattern's `index`. */
+function fitted(/** @type {string[]} */ patterns, /** @type {string} */ text) {
+  for (const [index, pattern] of patterns.entries()) {
+    const pieces = pattern.split(/[{}]/).map((piece, i) => {
+      if (i % 2 === 0) return RegExp.escape(piece);
+      return `(?<${piece}>${piece === "date" ? ".*\\d{4}.*" : "\\d+"})`;
+    });
+    const parts = new RegExp(`^${pieces.join("")}$`).exec(text)?.groups;
+    if (parts && (!parts.date || fitted(days, parts.date))) return { parts, index };
+  }
+  return undefined;
+}
+
 /** Writes a date such as `2027-01-31`, or returns undefined if there is no such day. */
 export function dayInWords(/** @type {string} */ written) {
-  const date = new Date(written);
-  // `Date` turns 30 February into a day in March, and the year 0026 would be written as 26.
-  const isDay = /^[1-9]/.test(written) && date.toJSON()?.slice(0, 10) === written;
-  return isDay ? visible(DAYS.format(date)) : undefined;
+  // `Date` turns 30 February into a day in March.
+  const isDay = /^[1-9]/.test(written) && new Date(written).toJSON()?.slice(0, 10) === written;
+  if (!isDay) return undefined;
+
+  const [y, month, dd] = written.split("-");
+  return filled(days[Number(month) - 1], { y, dd, d: String(Number(dd)) });
 }
 
 /** Reads a date as the page shows it, or as digits in the person's or in ISO order. */
 export function readDay(/** @type {string} */ typed) {
-  const [fullYear] = /\d{4}/.exec(typed) ?? [];
-  for (const day of typed.match(/\b\d\d?\b/g)?.slice(0, 2) ?? []) {
-    for (let month = 1; month <= 12; month++) {
-      const candidate = `${fullYear}-${String(month).padStart(2, "0")}-${day.padStart(2, "0")}`;
-      if (dayInWords(candidate) === visible(typed)) return candidate;
-    }
-  }
+  const shown = fitted(days, visible(typed));
+  const [first, second, third, ...rest] = typed.split(/[-./] ?/);
+  let parts = [first, second, third];
+  if (shown) parts = [shown.parts.y, String(shown.index + 1), shown.parts.d ?? shown.parts.dd];
+  else if (rest.length > 0) return undefined;
+  else if (first.length < 4 && order === "day_first") parts = [third, second, first];
+  else if (first.length < 4 && order === "month_first") parts = [third, first, second];
 
-  const parts = typed.split(/[-./] ?/).map((part) => part.padStart(2, "0"));
-  const isMonthFirst = dateFormat({ month: "numeric" }).formatToParts()[0].type === "month";
-  if (parts.length !== 3) return undefined;
-
-  const [first, second, year] = parts;
-  const reordered = isMonthFirst ? [year, first, second] : [year, second, first];
-  const written = (first.length === 4 ? parts : reordered).join("-");
+  const written = parts.map(twoDigits).join("-");
   return dayInWords(written) && written;
 }
 
-/** @param {Date} date @param {boolean} isExact Adds the seconds and the time zone. */
-export const timeInWords = (date, isExact) => visible((isExact ? SECONDS : MINUTES).format(date));
+/** @param {Date} date @param {boolean} isExact Adds the seconds and the offset. */
+export function timeInWords(date, isExact) {
+  const day = [date.getFullYear(), date.getMonth() + 1, date.getDate()].map(twoDigits).join("-");
+  const text = filled(times[date.getHours() + (isExact ? 24 : 0)], {
+    date: dayInWords(day) ?? day,
+    mm: twoDigits(date.getMinutes()),
+    ss: twoDigits(date.getSeconds()),
+  });
+  return isExact ? `${text} UTC${offsetAt(date).replace("+00:00", "")}` : text;
+}
+
+/** Reads a time on the person's clock, in the form `2027-01-31T09:30`. @param {string} typed */
+export function readTime(typed) {
+  const [, text, offset] = /^(.*?)(?: UTC(\S*))?$/.exec(visible(typed)) ?? [];
+  const shown = fitted(times, text);
+  const plain = /^(?<date>.{8,12})[ T](?<hh>\d\d):(?<mm>\d\d)(?::(?<ss>\d\d))?$/.exec(text)?.groups;
+  const { date = "", hh, mm, ss = "00" } = shown?.parts ?? plain ?? {};
+
+  const hour = shown ? twoDigits(shown.index % 24) : hh;
+  const local = readDay(date)?.concat(`T${hour}:${mm}`, ss === "00" ? "" : `:${ss}`);
+  // A time of another zone would silently become another moment.
+  const isOwn = offset === undefined || (offset || "+00:00") === offsetAt(new Date(local ?? ""));
+  return isOwn ? local : undefined;
+}

@@ -4,7 +4,7 @@
 import { numberIn, to } from "../places.js";
 import { download, inSpace, request } from "./api.js";
 import { totalColumns } from "./cells.js";
-import { LOCALE } from "./locale.js";
+import { LOCALE, TIME_ZONE } from "./locale.js";
 import { spaceNamed } from "./session.js";
 
 /** @import { Rows, Space } from "./types.js" */
@@ -14,6 +14,10 @@ export const PAGE_ROWS = 100;
 
 /** @param {Filter} filter */
 const written = ({ field, operator, value }) => `${field}:${operator}:${value}`;
+
+/** A key that is just one field takes that field's column. @param {Space} space */
+export const keyFieldOf = ({ fields, key_template: template }) =>
+  fields.find(({ name, type }) => template === `{${name}}` && type !== "reference");
 
 export class Query {
   /** @param {string} space @param {URLSearchParams} options */
@@ -109,6 +113,7 @@ export class Query {
       search: this.search.trim() || undefined,
       sort: this.sort || undefined,
       locale: LOCALE,
+      time_zone: TIME_ZONE,
     };
   }
 
@@ -122,11 +127,12 @@ export class Query {
   }
 
   /**
-   * Saves a workbook, with all fields unless the person has chosen some.
+   * Saves a workbook, with the columns that the list shows.
    * @param {Space} space @param {boolean} isPartial Whether it may lack values.
    */
   export(space, isPartial) {
-    const column = this.columns && ["_key", ...this.columnsOf(space).map(({ name }) => name)];
+    const fields = [keyFieldOf(space) ?? [], this.columnsOf(space)].flat();
+    const column = [...fields.map(({ name }) => name), "_time"];
     const path = inSpace(space, isPartial ? "partial-workbook" : "workbook");
     const name = `${space.name}${isPartial ? "-partial" : ""}.xlsx`;
     return download(path, name, { ...this.#selection, column });

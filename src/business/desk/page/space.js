@@ -262,7 +262,7 @@ class SpaceView {
     this.#drawn = "";
   }
 
-  /** @param {AbortSignal} signal */
+  /** @param {AbortSignal} signal @returns {Promise<void>} */
   async #read(signal) {
     const { query } = this;
     const found = await query.read(
@@ -270,6 +270,14 @@ class SpaceView {
       query.groupBy ? 1 : PAGE_ROWS,
       signal,
     );
+
+    // Records may have gone since the address was made.
+    const lastPage = query.groupBy ? 1 : Math.max(Math.ceil(found.known_count / PAGE_ROWS), 1);
+    if (query.page > lastPage && !isOutOfDate(found)) {
+      query.page = lastPage;
+      history.replaceState(null, "", query.address());
+      return this.#read(signal);
+    }
 
     /** @type {Map<string | undefined, Row[]>} */
     const unfolded = new Map();
@@ -300,7 +308,7 @@ class SpaceView {
     let range = count(found.known_count, isWhole ? "record" : "known record");
     if (groupBy) range += ` in ${count(found.known_groups_count, "group")}`;
     if (groupBy && found.known_groups.length < found.known_groups_count) {
-      range += `, of which the ${found.known_groups.length} largest are shown`;
+      range += `, of which ${found.known_groups.length} are shown`;
     }
     if (hasPages && found.known_records.length > 0) {
       range = `${number(first + 1)} to ${number(first + found.known_records.length)} of ${range}`;

@@ -7,6 +7,7 @@ import { breachMark, brief, fieldLabel, isNumeric, labelOf, moment } from "./cel
 import { recordAddress, shownField, shownValue, sumOf } from "./cells.js";
 import { action } from "./controls.js";
 import { number } from "./locale.js";
+import { keyFieldOf } from "./query.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Query } from "./query.js" */
@@ -50,9 +51,7 @@ export class Table {
     this.selection = selection;
     this.handlers = handlers;
 
-    // A key that is just one field takes that field's column.
-    this.keyField = space.fields.find(({ name }) => space.key_template === `{${name}}`);
-    if (this.keyField?.type === "reference") this.keyField = undefined;
+    this.keyField = keyFieldOf(space);
 
     this.#allBox.onchange = () => this.#select(0, this.#drawn.length - 1, this.#allBox.checked);
     this.element.onkeydown = (event) => this.#onKey(event);

@@ -10,7 +10,7 @@ use consortium_records::{Operation, Proposal, Transaction};
 use super::batches::{Row, transaction_of};
 use super::plan::Plan;
 use super::rows::Rows;
-use super::{Error, Event, Existing, Importer, Step};
+use super::{Error, Event, Importer, Step};
 use crate::procedure::Reporter;
 use crate::rejection::Rejection;
 
@@ -51,9 +51,7 @@ impl Importer<'_> {
                 return Err(Error::Batch { reason });
             }
         }
-        if self.judge.options.existing == Existing::Update
-            && self.refresh(rows, &mut writes).await?
-        {
+        if self.has_update(&writes) && self.refresh(rows, &mut writes).await? {
             return Err(Error::RejectedAfterTrial);
         }
         let Some(transaction) = transaction_of(&writes) else {

@@ -136,7 +136,7 @@ impl Importer<'_> {
         step: Step,
     ) -> Result<Vec<Row>, Error> {
         // The spool has only the rows, so that no decrypted field reaches a temporary file.
-        if self.judge.options.existing == Existing::Update {
+        if self.has_update(&batch) {
             self.refresh(rows, &mut batch).await?;
         }
 
@@ -201,6 +201,10 @@ impl Importer<'_> {
         Ok(batch)
     }
 
+    pub(super) fn has_update(&self, rows: &[Row]) -> bool {
+        rows.iter().any(|row| self.judge.is_update(&row.entry))
+    }
+
     /// Plans the rows again from the keys' current versions, and returns whether a plan changed.
     pub(super) async fn refresh(&self, rows: &Rows, part: &mut [Row]) -> Result<bool, Error> {
         let writes = part
@@ -215,7 +219,7 @@ impl Importer<'_> {
             let mut decision = decision?;
 
             // Another writer could otherwise choose the readers of a value after it was checked.
-            if self.judge.options.existing == Existing::Update
+            if self.judge.is_update(&row.entry)
                 && matches!(decision.plan, Plan::Write { .. })
                 && decision.plan != row.plan
             {

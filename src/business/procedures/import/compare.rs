@@ -184,7 +184,7 @@ impl Judge {
     /// Returns the decision for a row whose key was never written. A caller may assume that of a
     /// key that a listing lacks, provided that it calls [`Judge::decide`] if the write is rejected.
     pub fn assume_new(&self, entry: &Entry) -> Decision {
-        if self.options.existing == Existing::Update {
+        if self.is_update(entry) {
             return self.plan_creation(entry, 0);
         }
         let space = self.private_space(&entry.key);
@@ -215,7 +215,7 @@ impl Judge {
         records: &Records,
     ) -> Result<Decision, Error> {
         let existing = self.options.existing;
-        if existing == Existing::Update {
+        if self.is_update(entry) {
             return Box::pin(self.plan_update(entry, stored_key, now, records)).await;
         }
 

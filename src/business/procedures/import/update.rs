@@ -1,12 +1,13 @@
-//! Changes only the fields for which a row has a value.
+//! Changes only the fields for which a row has a value, or that were edited in the desk's workbook.
 //!
 //! The row is merged into the record as our key reads it, and the result is written on the
 //! condition of the version that was read. This works in every kind of space, and
 //! [`Entries`](consortium_client::entries::Entries) keeps the private fields that we cannot read.
 //!
 //! Invariants:
-//! - An update removes no field, restores no erased one, and gives no private value other readers.
-//!   Enforced by `plan_update`. Tested by `an_update_changes_only_the_columns_of_its_file`.
+//! - An update restores no erased field, gives no private value other readers, and removes a field
+//!   only if its cell was cleared in the desk's workbook. Enforced by `plan_update`. Tested by
+//!   `an_update_changes_only_the_columns_of_its_file`.
 
 use bytes::Bytes;
 use consortium_client::entries::{Content, Hidden};
@@ -56,8 +57,17 @@ struct Merged {
 }
 
 impl Judge {
+    /// Returns whether `row` is merged into its record.
+    pub(super) fn is_update(&self, row: &Entry) -> bool {
+        self.options.existing == Existing::Update || row.edit.is_some()
+    }
+
     /// Decides about a row that an update would write as a new record.
     pub(super) fn plan_creation(&self, row: &Entry, version: u64) -> Decision {
+        if row.edit.as_ref().is_some_and(|edit| !edit.is_whole) {
+            let reason = "the workbook does not have all of its values".into();
+            return Decision::refused(Refusal::Incomplete { reason }, false);
+        }
         if let Some(reason) = self.mismatch(&row.key, &row.value) {
             return Decision::refused(Refusal::Incomplete { reason }, false);
         }
@@ -95,7 +105,18 @@ impl Judge {
                 refuse(Refusal::Deleted)
             };
         };
-        let Some(merged) = merge(old, &row.value) else {
+        let merged = if let Some(edit) = &row.edit {
+            let Some((value, changed_fields)) = edit.apply(old) else {
+                let is_kept = self.options.existing == Existing::Keep;
+                return skip(if is_kept { Plan::Keep } else { Plan::Outdated });
+            };
+            Merged {
+                value,
+                changed_fields,
+            }
+        } else if let Some(merged) = merge(old, &row.value) {
+            merged
+        } else {
             return refuse(Refusal::Unreadable);
         };
         if merged.changed_fields.is_empty() {
@@ -122,7 +143,12 @@ impl Judge {
             }
         }
 
-        let plan = Plan::of(found, now.number, row.exported_version, Existing::Update);
+        let plan = Plan::of(
+            found,
+            now.number,
+            row.exported_version,
+            self.options.existing,
+        );
         if !matches!(plan, Plan::Write { .. }) {
             return skip(plan);
         }

@@ -5,6 +5,7 @@ mod forms;
 mod layouts;
 mod random;
 mod rulebook;
+mod values;
 
 use std::io::Cursor;
 
@@ -37,7 +38,6 @@ fn options(words: &str) -> Options {
                 options.renamed.push((name.into(), new_name.into()));
             }
             (Some(("offset", text)), _) => options.utc_offset = Some(text.parse().expect(text)),
-            (Some(("changes", text)), _) => options.offset_changes = text.parse().expect(text),
             (Some(("sheet", name)), _) => options.layout.sheet = Some(name.into()),
             (Some(("totals", "skip")), _) => options.totals = Some(Totals::Skip),
             (Some(("totals", "keep")), _) => options.totals = Some(Totals::Keep),
@@ -417,6 +417,7 @@ fn a_spool_returns_its_entries_with_their_marks() {
         key: line.to_string().into(),
         written_key: None,
         value: vec![7; 400 * line as usize],
+        edit: None,
         untyped_value: (line == 1).then(|| vec![8; 3]),
         exported_version: line.checked_sub(1),
         hidden_fields: vec!["total".into(); line as usize % 3],

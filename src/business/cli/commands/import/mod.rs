@@ -18,7 +18,7 @@ use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{lists, packaged};
 use consortium_records::Who;
 use consortium_rulebook::Rulebook;
-use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, UtcOffset};
+use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, Zone};
 use consortium_util::text_file;
 
 use self::report::{Report, temporary, unreadable};
@@ -79,10 +79,10 @@ pub(crate) struct ImportArgs {
     /// How the file writes numbers and dates, such as en-US or de-DE.
     #[arg(long)]
     locale: Option<Locale>,
-    /// The offset of the file's times, such as +01:00 [default: UTC, unless the rulebook has a
-    /// time zone].
+    /// The zone of the file's times, such as Europe/Paris or +01:00 [default: UTC, unless the
+    /// rulebook has a time zone].
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
-    utc_offset: Option<UtcOffset>,
+    utc_offset: Option<Zone>,
     /// What to do with a row that looks like a total of other rows [default: stop].
     #[arg(long, value_enum)]
     totals: Option<Totals>,
@@ -227,7 +227,7 @@ fn layout(args: &ImportArgs) -> Result<Layout, Failure> {
 
     layout.sheet = args.sheet.clone().or(layout.sheet);
     layout.header_row = args.header_row.or(layout.header_row);
-    layout.utc_offset = args.utc_offset.or(layout.utc_offset);
+    layout.utc_offset = args.utc_offset.clone().or(layout.utc_offset);
     layout.lines = args.lines.clone().or(layout.lines);
     layout.constants.extend(args.constant.iter().cloned());
     if let Some(locale) = args.locale {

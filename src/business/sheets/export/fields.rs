@@ -8,19 +8,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chrono::DateTime;
-use consortium_rulebook::{self as rulebook, Field};
+use consortium_rulebook::Field;
 
 use crate::cells::{JSON, TRUNCATED, Writer, recover, unmarked};
-use crate::column::{Column, Kind};
-use crate::declared::column_kind;
+use crate::column::Kind;
+use crate::declared::{self, column_kind};
 use crate::error::{Error, Problem};
 use crate::header::{HEADING_BYTES_MAX, Header};
 use crate::json::{self, Object};
+use crate::notation::Notation;
 use crate::number::{self, DIGITS_MAX};
 use crate::options::Options;
+use crate::reader::Entry;
 use crate::row::{Origin, Row, field_name};
-use crate::words::{boolean, stated_boolean};
+use crate::words::boolean;
 
 /// The columns of an export before those of the fields.
 pub const HEADINGS: [&str; 8] = [
@@ -131,16 +132,9 @@ fn write_field(field: &str, writer: &mut Writer) {
     }
 }
 
-/// Returns whether columns with these `names` are those of an export.
-pub(crate) fn is_export(names: &[String]) -> bool {
-    let has_fields = names.iter().any(|name| name.starts_with(FIELD));
-    (has_fields && names.iter().any(|name| name == "key"))
-        || names == HEADINGS
-        || names == RECORD_HEADINGS
-}
-
-/// The columns of an export that is being imported.
-pub(crate) struct Export {
+/// The columns of such an export that is being imported.
+pub(crate) struct Listing {
+    notation: Notation,
     separator: u8,
     decimal: char,
     key_index: usize,
@@ -152,16 +146,9 @@ pub(crate) struct Export {
     fields: BTreeMap<String, usize>,
 }
 
-impl Export {
-    /// Returns the columns if `header` is that of an export, from which some may have been removed.
-    pub(crate) fn recognise(header: &Header, options: &Options) -> Result<Option<Self>, Error> {
-        let names = Vec::from_iter(header.cells.iter().map(|heading| field_name(heading)));
+impl Listing {
+    pub(super) fn new(header: &Header, names: &[String], options: &Options) -> Result<Self, Error> {
         let index_of = |name: &str| names.iter().position(|other| other == name);
-        if !is_export(&names) {
-            return Ok(None);
-        }
-
-        options.refuse_layout()?;
         let exists = |name: &str| {
             let name = field_name(name);
             index_of(&name)
@@ -199,26 +186,53 @@ impl Export {
         let key_index = in_value.or(index_of(&key_column));
 
         let usual = if separator == b';' { ',' } else { '.' };
-        Ok(Some(Self {
+        let decimal = options.layout.locale.map_or(usual, |locale| locale.decimal);
+
+        // No note could tell the user that UTC is assumed, because the rows are read only once.
+        let zone = options.utc_offset.clone();
+        let mut notation = Notation::new(options.layout.locale, zone, options.rulebook.as_ref());
+        notation.decimal = Some(decimal);
+        Ok(Self {
+            notation,
             separator,
-            decimal: options.layout.locale.map_or(usual, |locale| locale.decimal),
+            decimal,
             key_index: key_index.ok_or_else(|| header.lacks(&options.key_column))?,
             origin: index_of("key").zip(index_of("version")),
             state_index: index_of("state"),
             hidden_index: index_of("hidden_fields"),
             value_index: index_of("value"),
             fields,
-        }))
+        })
     }
 
-    /// Returns whether the current row shows a value that no longer exists.
-    pub(crate) fn is_gone(&self, row: &Row) -> bool {
+    /// Converts `row`, unless it shows a value that no longer exists.
+    pub(super) fn entry(&self, row: &Row, options: &Options) -> Result<Option<Entry>, Error> {
         let state = self.state_index.map(|index| row.cell(index));
-        matches!(state, Some("deleted" | "forgotten"))
+        if matches!(state, Some("deleted" | "forgotten")) {
+            return Ok(None);
+        }
+
+        let name = self.name(row);
+        let fields = declared::fields_of(&name, options);
+        let value = self.value(row, fields);
+        let mut entry = if declared::is_whole_key(&name, options) {
+            let value = value.map_err(|problem| problem.at(row.line))?;
+            Entry::new(row.line, name, value)
+        } else {
+            Entry::of(row.line, Ok(name), value, options)?
+        };
+
+        if !fields.is_empty() {
+            let exported = self.value(row, &[]).ok();
+            entry.untyped_value = exported.filter(|exported| *exported != entry.value);
+        }
+        entry.exported_version = self.version(row, &entry.key);
+        entry.hidden_fields = self.hidden_fields(row);
+        Ok(Some(entry))
     }
 
     /// Returns the names in a cell such as `total (not_party) scan (withheld)`.
-    pub(crate) fn hidden_fields(&self, row: &Row) -> Vec<String> {
+    fn hidden_fields(&self, row: &Row) -> Vec<String> {
         let cell = self.hidden_index.map_or("", |index| row.cell(index));
         let cell = unmarked(cell, self.separator);
         let names = cell
@@ -228,7 +242,7 @@ impl Export {
     }
 
     /// Returns the key of the current row, without the prefix.
-    pub(crate) fn name(&self, row: &Row) -> Vec<u8> {
+    fn name(&self, row: &Row) -> Vec<u8> {
         let cell = row.cell(self.key_index);
         let is_field = self.fields.values().any(|index| *index == self.key_index);
         if is_field && let Some(long) = cell.strip_prefix(JSON) {
@@ -243,7 +257,7 @@ impl Export {
 
     /// Returns the version of `key` that the current row was exported from, or `None` if the row is
     /// being copied to another key. A row without a number, such as an added one, has version 0.
-    pub(crate) fn version(&self, row: &Row, key: &[u8]) -> Option<u64> {
+    fn version(&self, row: &Row, key: &[u8]) -> Option<u64> {
         let (key_index, version_index) = self.origin?;
         if recover(row.cell(key_index), self.separator) != key {
             return None;
@@ -252,12 +266,7 @@ impl Export {
     }
 
     /// Returns the value of `row`, in which the `declared` fields have their declared types.
-    pub(crate) fn value(
-        &self,
-        row: &Row,
-        declared: &[Field],
-        options: &Options,
-    ) -> Result<Vec<u8>, Problem> {
+    fn value(&self, row: &Row, declared: &[Field]) -> Result<Vec<u8>, Problem> {
         let cell = |index: Option<usize>| index.map_or("", |index| row.cell(index));
         let whole = cell(self.value_index);
         if !matches!(cell(self.state_index), "" | "present")
@@ -267,16 +276,9 @@ impl Export {
             return Err(Problem::Incomplete);
         }
 
-        for index in [self.key_index].into_iter().chain(self.value_index) {
-            check_cell(
-                row,
-                index,
-                if index == self.key_index {
-                    "key"
-                } else {
-                    "value"
-                },
-            )?;
+        check_cell(row, self.key_index, "key")?;
+        if let Some(index) = self.value_index {
+            check_cell(row, index, "value")?;
         }
 
         let mut out = Vec::new();
@@ -289,12 +291,10 @@ impl Export {
             json::push_name(name, &mut out);
             check_cell(row, *index, name)?;
             if let Some(field) = declared.iter().find(|field| field.name == *name)
-                && self.push_declared(row, *index, field, options, &mut out)
+                && let Some(json) = self.declared(row, *index, field)
             {
-                continue;
-            }
-
-            if row.origin(*index).is_number() {
+                out.extend(json.bytes());
+            } else if row.origin(*index).is_number() {
                 out.extend_from_slice(cell.as_bytes());
             } else {
                 self.push_field(name, cell, &mut out)?;
@@ -311,39 +311,34 @@ impl Export {
         Ok(out)
     }
 
-    /// Appends a cell with the type of its `field`. Returns false if the cell must show its own
-    /// type instead, which the rulebook then checks.
-    fn push_declared(
-        &self,
-        row: &Row,
-        index: usize,
-        field: &Field,
-        options: &Options,
-        out: &mut Vec<u8>,
-    ) -> bool {
+    /// Returns a cell's JSON with the type of its `field`. Returns `None` if the cell must show its
+    /// own type instead, which the rulebook then checks.
+    fn declared(&self, row: &Row, index: usize, field: &Field) -> Option<String> {
         let cell = row.cell(index);
         if cell.starts_with(JSON) || number::is_rounded(cell) {
-            return false;
+            return None;
         }
 
         let bytes = recover(cell, self.separator);
         let text = String::from_utf8_lossy(&bytes);
-        match column_kind(&field.kind) {
-            Kind::Text => match row.labels.get(&index) {
-                Some(label) => json::push_string(&label.text, out),
-                None => json::push_string(&text, out),
-            },
-            Kind::Date => match date_for(field, text.trim(), options) {
-                Some(date) => json::push_string(&date, out),
-                None => return false,
-            },
-            Kind::Boolean => match stated_boolean(text.trim()) {
-                Some(word) => out.extend_from_slice(word.as_bytes()),
-                None => return false,
-            },
-            Kind::Number | Kind::Integer | Kind::Json => return false,
+        let kind = column_kind(&field.kind);
+        let read = |text: &str| {
+            let json = self.notation.read_cell("", kind, Some(field), text, false);
+            json.ok()
+        };
+
+        // An exported time keeps its spelling.
+        let is_exported_time = text.get(10..11) == Some("T")
+            && text.get(16..17) == Some(":")
+            && text[17..].contains(['Z', 'z', '+', '-']);
+        match kind {
+            Kind::Text => read(row.labels.get(&index).map_or(&*text, |label| &label.text)),
+            Kind::Date if is_exported_time => None,
+            Kind::Number | Kind::Integer if number::parse(&text, self.decimal).is_some() => None,
+            Kind::Number | Kind::Integer if row.origin(index).is_number() => None,
+            Kind::Number | Kind::Integer | Kind::Date | Kind::Boolean => read(text.trim()),
+            Kind::Json => None,
         }
-        true
     }
 
     fn push_field(&self, name: &str, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
@@ -375,26 +370,6 @@ impl Export {
         }
         Ok(())
     }
-}
-
-/// Converts an edited date or time to the form of its `field`, if it has only one meaning.
-fn date_for(field: &Field, text: &str, options: &Options) -> Option<String> {
-    // An exported time keeps its spelling.
-    if text.contains('T') && DateTime::parse_from_rfc3339(text).is_ok() {
-        return None;
-    }
-
-    let needs_time = field.kind == rulebook::Kind::Time;
-    let column = Column::of_field(&field.name, Some(field), options);
-    let mut survey = column.start_survey();
-    survey.add(0, text, Origin::Bare);
-
-    // No note could tell the user that UTC is assumed, because the rows are read only once.
-    let is_local = survey.has_local_time || !survey.has_time;
-    if needs_time && is_local && options.utc_offset.is_none() {
-        return None;
-    }
-    column.date_text(text, Origin::Bare).ok()
 }
 
 /// Fails if an export that was saved as a workbook has lost the value of a cell.

@@ -1,0 +1,278 @@
+//! Reads the desk's workbook as the edits that a person has made in it.
+//!
+//! A workbook cannot hold every value exactly, and it has only some columns. So each row has a
+//! stamp in a hidden column, which is a set of short hashes: of its key, of each cell as it was
+//! written, and of each value as it was stored. A cell whose hash is in the stamp has not been
+//! edited, and leaves its value alone. An edited one replaces its value only if that is still in
+//! the stamp, so it never undoes a later change. A set lets people move or delete columns.
+
+use std::collections::BTreeMap;
+
+use consortium_crypto::sha256;
+use consortium_rulebook::{Field, Kind};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::FIELD;
+use super::workbook::{KEY_HEADING, PLACEHOLDERS, is_editable};
+use crate::Zone;
+use crate::cells::TRUNCATED;
+use crate::column::read_field;
+use crate::error::{Error, Problem, shown};
+use crate::header::Header;
+use crate::json::{self, comparable};
+use crate::notation::{Notation, find_field};
+use crate::options::Options;
+use crate::reader::Entry;
+use crate::row::{Row, tidy};
+
+pub(super) const STAMP_HEADING: &str = "Stamp of the export";
+/// With 50 columns, fewer than one edit in a million million is overlooked.
+const HASH_BYTES: usize = 6;
+
+/// What a row was exported from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stamp(pub(super) String);
+
+/// Something that a stamp can contain.
+pub(super) enum Mark<'a> {
+    Key(&'a [u8]),
+    /// A heading, and the text with which a cell below it is read.
+    Cell(&'a str, &'a str),
+    /// The name of a field, and its JSON.
+    Value(&'a str, &'a str),
+}
+
+impl Mark<'_> {
+    fn hash(&self) -> String {
+        let digest = match self {
+            Self::Key(key) => sha256(&[b"key ".as_slice(), *key]),
+            Self::Cell(heading, text) => {
+                // Programs differ in how they save control characters, and midnight is a day.
+                let text = text.replace(|c: char| c.is_control() && c != '\n', "");
+                let text = tidy(&text);
+                let text = text.trim_end_matches("T00:00:00");
+                sha256(&[format!("cell {}\0{text}", tidy(heading)).as_bytes()])
+            }
+            Self::Value(name, json) => {
+                sha256(&[format!("value {name}\0").as_bytes(), &canonical(json)[..]])
+            }
+        };
+        hex::encode(&digest.0[..HASH_BYTES])
+    }
+}
+
+impl Stamp {
+    pub(super) fn add(&mut self, mark: &Mark<'_>) {
+        // The letter keeps a spreadsheet from taking the stamp for a number.
+        self.0.push('x');
+        self.0.push_str(&mark.hash());
+    }
+
+    fn has(&self, mark: &Mark<'_>) -> bool {
+        self.0.contains(&mark.hash())
+    }
+}
+
+/// Returns bytes that are equal for equal values, such as `1.50` and `1.5`.
+fn canonical(json: &str) -> Vec<u8> {
+    comparable(format!(r#"{{"":{json}}}"#).as_bytes()).unwrap_or_else(|| json.into())
+}
+
+/// The cells that a person has edited in one row of the desk's workbook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Edit {
+    /// The JSON of each of their fields. It is `null` if the cell was cleared.
+    values: BTreeMap<String, String>,
+    stamp: Stamp,
+    /// Whether the row's entry has the values of all its columns, so that it can become a record.
+    pub is_whole: bool,
+}
+
+impl Edit {
+    /// Returns `record` with the edits, and the names of the fields that they change. Returns
+    /// `None` if somebody has changed one of those since the export.
+    pub fn apply(&self, record: &[u8]) -> Option<(Vec<u8>, Vec<String>)> {
+        if self.values.is_empty() {
+            return Some((record.to_vec(), Vec::new()));
+        }
+
+        let mut fields = json::object(str::from_utf8(record).ok()?).ok()?;
+        let mut changed = Vec::new();
+        for (name, new) in &self.values {
+            let old = fields.get(name).map_or("null", |old| old.get());
+            if canonical(old) == canonical(new) {
+                continue;
+            }
+            if !self.stamp.has(&Mark::Value(name, old)) {
+                return None;
+            }
+
+            changed.push(name.clone());
+            if new == "null" {
+                fields.remove(name);
+            } else {
+                fields.insert(name.clone(), serde_json::from_str::<&RawValue>(new).ok()?);
+            }
+        }
+        Some((serde_json::to_vec(&fields).ok()?, changed))
+    }
+}
+
+/// The columns of the desk's workbook.
+pub(crate) struct EditedList {
+    key_index: usize,
+    stamp_index: usize,
+    columns: Vec<Column>,
+}
+
+struct Column {
+    index: usize,
+    heading: String,
+    /// A column such as a total has no field, so it cannot be edited.
+    field: Option<Field>,
+    notation: Notation,
+}
+
+impl EditedList {
+    pub(super) fn new(
+        header: &Header,
+        stamp_index: usize,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        if !options.renamed.is_empty() || !options.omitted.is_empty() {
+            return Err(Problem::ReshapedExport.into());
+        }
+        let key_index = header.cells.iter().position(|cell| cell == KEY_HEADING);
+        let key_index = key_index.ok_or_else(|| header.lacks(KEY_HEADING))?;
+
+        let fields = options.typed_space().map_or(&[][..], |space| &space.fields);
+        let rulebook = options.rulebook.as_ref();
+        let mut columns: Vec<Column> = Vec::new();
+        for (index, heading) in header.cells.iter().enumerate() {
+            if index == key_index || index == stamp_index {
+                continue;
+            }
+
+            let (field, zone) = field_with_heading(fields, heading);
+            if field.is_some() && columns.iter().any(|other| other.field.as_ref() == field) {
+                let name = heading.clone();
+                return Err(Problem::RepeatedColumn { name }.at(header.line));
+            }
+            let notation = Notation::new(options.layout.locale, zone, rulebook);
+            columns.push(Column {
+                index,
+                heading: heading.clone(),
+                field: field.cloned(),
+                notation,
+            });
+        }
+        Ok(Self {
+            key_index,
+            stamp_index,
+            columns,
+        })
+    }
+
+    pub(super) fn entry(&self, row: &Row, options: &Options) -> Result<Entry, Error> {
+        let stamp = Stamp(row.cell(self.stamp_index).into());
+        let name = row.cell(self.key_index);
+        let key = [options.prefix.as_bytes(), name.as_bytes()].concat();
+
+        let mut values = BTreeMap::new();
+        let mut edited = BTreeMap::new();
+        let mut lack = None;
+        for column in &self.columns {
+            let is_edited = !stamp.has(&Mark::Cell(&column.heading, row.cell(column.index)));
+            match (column.read(row), &column.field) {
+                (Ok(json), Some(field)) => {
+                    if is_edited {
+                        edited.insert(field.name.clone(), json.clone());
+                    }
+                    values.insert(field.name.clone(), json);
+                }
+                (Ok(_), None) => {}
+                (Err(problem), _) if is_edited => return Err(problem.at(row.line)),
+                (Err(problem), Some(_)) => lack = Some(problem),
+                (Err(_), None) => {}
+            }
+        }
+
+        // A row that was added, or copied and given another key, describes a new record.
+        let mut key_fields = options.template().into_iter().flat_map(|key| key.fields());
+        if !stamp.has(&Mark::Key(&key)) || key_fields.any(|name| edited.contains_key(name)) {
+            let value = lack.map_or_else(|| Ok(object_of(&values)), Err);
+            let name = Ok(tidy(name).as_bytes().to_vec());
+            let mut entry = Entry::of(row.line, name, value, options)?;
+            entry.exported_version = Some(0);
+            return Ok(entry);
+        }
+
+        let is_whole = lack.is_none() && options.typed_space().is_some();
+        let value = object_of(if is_whole { &values } else { &edited });
+        let mut entry = Entry::new(row.line, key, value);
+        entry.edit = Some(Edit {
+            values: edited,
+            stamp,
+            is_whole,
+        });
+        Ok(entry)
+    }
+}
+
+impl Column {
+    /// Returns the JSON for this column's cell, which is `null` if that is empty.
+    fn read(&self, row: &Row) -> Result<String, Problem> {
+        let cell = row.cell(self.index);
+        if cell.ends_with(TRUNCATED) || PLACEHOLDERS.contains(&cell) {
+            return Err(Problem::Incomplete);
+        }
+
+        match &self.field {
+            Some(field) if is_editable(field) => {
+                let json = read_field(row, self.index, field, &self.notation)?;
+                Ok(json.unwrap_or_else(|| "null".into()))
+            }
+            Some(_) | None if cell.is_empty() => Ok("null".into()),
+            Some(_) | None => Err(Problem::Mismatch {
+                column: self.heading.clone(),
+                what: format!("{} in the column {}", shown(cell), shown(&self.heading)),
+                expected: "a workbook cannot change this column, so leave it as it was".into(),
+            }),
+        }
+    }
+}
+
+/// Returns the field of a column, and the zone that the heading of a time names.
+pub(super) fn field_with_heading<'a>(
+    fields: &'a [Field],
+    heading: &str,
+) -> (Option<&'a Field>, Option<Zone>) {
+    let find = |name: &str| match name.strip_prefix(FIELD) {
+        Some(name) => fields.iter().find(|field| field.name == name),
+        None => find_field(fields, name),
+    };
+
+    let parts = heading
+        .strip_suffix(')')
+        .and_then(|start| start.rsplit_once(" ("));
+    if let Some((name, zone)) = parts
+        && let Some(field) = find(name).filter(|field| field.kind == Kind::Time)
+    {
+        return (Some(field), zone.parse().ok());
+    }
+    (find(heading), None)
+}
+
+fn object_of(values: &BTreeMap<String, String>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (name, json) in values.iter().filter(|(_, json)| *json != "null") {
+        json::push_name(name, &mut out);
+        out.extend(json.bytes());
+    }
+    if out.is_empty() {
+        out.push(b'{');
+    }
+    out.push(b'}');
+    out
+}
