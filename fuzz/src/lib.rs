@@ -35,7 +35,7 @@ mod sheets;
 mod workbooks;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 17] = [
+pub const TARGETS: [&Target; 16] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
