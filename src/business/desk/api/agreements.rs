@@ -61,7 +61,7 @@ pub(crate) enum AgreementState {
     Expired,
 }
 
-/// Why an agreement or a draft has ended. If its proposer has withdrawn it, its state is `rejected`.
+/// Why an agreement or a draft has ended. The state `rejected` covers `withdrawn` too.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ending {
