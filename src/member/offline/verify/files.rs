@@ -267,7 +267,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
+        if entry.path().is_dir() {
             copy(&entry.path(), &target)?;
         } else if entry.file_name() != PAGE_FILE && entry.file_name() != "SEAL" {
             fs::copy(entry.path(), target)?;

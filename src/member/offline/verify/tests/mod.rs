@@ -517,6 +517,22 @@ fn a_certificate_that_was_saved_again_below_the_floor_hides_none_and_is_none_too
 }
 
 #[test]
+fn a_link_to_another_disk_is_followed() {
+    let world = written_world();
+    let disk = tempfile::tempdir().expect("a directory");
+    for name in ["log", "tables"] {
+        let moved = disk.path().join(name);
+        fs::rename(world.data().join(name), &moved).expect("ours");
+        std::os::unix::fs::symlink(moved, world.data().join(name)).expect("ours");
+    }
+    let verdict = verify(&world);
+    assert!(verdict.ok, "{verdict:#?}");
+
+    fs::remove_dir_all(disk.path().join("tables")).expect("ours");
+    assert_found(&verify(&world), "data/tables", BLOCKS, "unexpected file");
+}
+
+#[test]
 fn a_file_that_is_none_of_ours_and_another_store_are_found() {
     let world = written_world();
     fs::write(world.data().join("log/notes.txt"), "x").expect("ours");
