@@ -18,7 +18,7 @@ pub struct FormerKeys {
 
 impl FormerKeys {
     /// The most keys that are listed. An id is looked up under each before it is signed.
-    pub const KEYS_MAX: usize = 64;
+    pub const KEYS_MAX: usize = 8192;
 
     /// Returns the error for an id that no key of a full list has used, but an older one may have.
     pub fn too_many() -> Problem {
@@ -62,8 +62,10 @@ pub struct IdOfKey {
 }
 
 impl IdOfKey {
-    /// The most that one request looks up, which is a batch of ids under all former keys.
-    pub const COUNT_MAX: usize = crate::BATCH_MAX * FormerKeys::KEYS_MAX;
+    /// The most keys under which one request looks each id up.
+    pub const KEYS_MAX: usize = 64;
+    /// The most that one request looks up, which is a batch of ids under that many keys.
+    pub const COUNT_MAX: usize = crate::BATCH_MAX * Self::KEYS_MAX;
 
     /// Creates the name.
     pub fn new(client: PublicKey, sequence: u64) -> Self {

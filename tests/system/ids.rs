@@ -72,13 +72,14 @@ fn a_retry_does_not_execute_again_after_very_many_changes_of_its_key() {
     let ledger = Ledger::start();
     ledger.json("client add billing");
     let write = "submit --key billing --id payment-17 put payments/17 500";
-    ledger.json(write);
+    let first = ledger.json(write);
     for _ in 0..65 {
         ledger.json("client replace billing");
     }
 
     // The ledger cannot recognise other bytes as a retry, so only the client can stop them.
-    ledger.says(&write.replace("500", "600"), 1, "id_in_use");
+    ledger.says(&write.replace("500", "600"), 1, "conflict");
+    ledger.repeats(write, &first);
     let history = ledger.json("history payments/17");
     assert_eq!(history["entries"].as_array().map(Vec::len), Some(1));
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{FormerKey, FormerKeys, ProblemCode};
+use consortium_api::{FormerKey, FormerKeys, IdOfKey, ProblemCode};
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 use tokio::sync::Mutex;
@@ -53,7 +53,7 @@ pub(crate) type Cache = Mutex<Option<Cached>>;
 
 pub(crate) struct Cached {
     keys: Vec<Listed>,
-    /// Whether a correct member knows the name, and the list is too short to have been cut off.
+    /// Whether a correct member knows the name.
     is_complete: bool,
     expires_at: Instant,
 }
@@ -115,21 +115,23 @@ impl Shared {
         start: Instant,
     ) -> Result<Option<ProvedAttempt>, ClientError> {
         let listed = self.former_keys(start).await?;
-        let keys = Vec::from_iter(listed.iter().map(|listed| listed.former.key));
-        let is_full = keys.len() >= FormerKeys::KEYS_MAX;
+        for some in listed.chunks(IdOfKey::KEYS_MAX) {
+            let keys = Vec::from_iter(some.iter().map(|listed| listed.former.key));
+            if self.is_unused_by(keys, id, start).await {
+                continue;
+            }
 
-        if !keys.is_empty() && !self.is_unused_by(keys, id, start).await {
-            for Listed { former, support } in listed {
+            for Listed { former, support } in some {
                 // This rare step has a large future.
-                match Box::pin(self.last_attempt(&former, id, start)).await? {
-                    Some(attempt) if support == Support::Confirmed => return Ok(Some(attempt)),
+                match Box::pin(self.last_attempt(former, id, start)).await? {
+                    Some(attempt) if *support == Support::Confirmed => return Ok(Some(attempt)),
                     Some(_) => return Err(in_doubt()),
                     None => {}
                 }
             }
         }
 
-        if is_full {
+        if listed.len() >= FormerKeys::KEYS_MAX {
             let problem = FormerKeys::too_many();
             return Err(ClientError::Refused { problem });
         }
@@ -270,6 +272,7 @@ impl Shared {
 
             let mut listed: FormerKeys = api.get(path, limit).await?;
             listed.keys.truncate(FormerKeys::KEYS_MAX);
+            listed.keys.sort_unstable();
             Ok(listed)
         };
         let poll = self.poll(&link, start, ask, |_| false).await?;
@@ -277,14 +280,14 @@ impl Shared {
         let claimed = poll.answers.iter().flat_map(|answer| &answer.keys);
         let claimed: BTreeSet<FormerKey> = claimed.copied().collect();
         let listed = |former| Listed {
-            support: poll.support(|answer| answer.keys.contains(&former)),
+            support: poll.support(|answer| answer.keys.binary_search(&former).is_ok()),
             former,
         };
         let mut keys: Vec<Listed> = claimed.into_iter().map(listed).collect();
         keys.retain(|listed| listed.support != Support::Refuted);
 
         let is_known = poll.support(|answer| answer.name.is_some() || !answer.keys.is_empty());
-        let is_complete = is_known == Support::Confirmed && keys.len() < FormerKeys::KEYS_MAX;
+        let is_complete = is_known == Support::Confirmed;
 
         let age = match poll.support(|answer| answer.name.is_some()) {
             Support::Confirmed => NAMED_AGE,

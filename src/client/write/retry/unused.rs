@@ -18,7 +18,7 @@ use crate::connect::batcher::{Answers, Batcher};
 use crate::connect::member_api::parse;
 use crate::{Api, AskError, Shared, sequence_of};
 
-/// The questions that are waiting to be sent. Each has the names of one id under all former keys.
+/// The questions that are waiting to be sent. Each has the names of one id under some former keys.
 pub(crate) type Questions = Arc<Batcher<Vec<IdOfKey>, bool>>;
 
 impl Shared {

@@ -28,8 +28,10 @@ use super::chunk::{CHUNK_KEYS, IdChunk, InheritedKey};
 use crate::contract::Verdict;
 use crate::ledger::Ledger;
 
-/// The most earlier keys under which an id is looked up. They last five years with monthly changes.
-const EARLIER_KEYS_MAX: usize = 64;
+/// The most earlier keys that are listed, which is twice as many as the register retains.
+const EARLIER_KEYS_MAX: usize = 8192;
+/// The most earlier keys under which a probe is looked up, because any client can send probes.
+const PROBED_KEYS_MAX: usize = 64;
 
 /// A key that has had the name of another key before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,7 +216,7 @@ impl Ledger {
             return None;
         }
 
-        let mut keys = self.earlier_keys(client).into_iter();
+        let mut keys = self.earlier_keys(client).into_iter().take(PROBED_KEYS_MAX);
         keys.find_map(|earlier| self.recall_id(&(earlier.key, transaction.sequence), transaction))
     }
 }

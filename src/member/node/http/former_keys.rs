@@ -39,8 +39,13 @@ pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Re
 
     let read = move |parts: &Parts| {
         let missing = |error| retention::missing(parts, "a former key", height, error);
+        // The keys are sorted from the newest, so none is recent after the first that is not.
+        let mut is_listed = true;
         for former in earlier.into_iter().take(FormerKeys::KEYS_MAX) {
-            if former.may_have_ids || is_recent(parts, former.until).map_err(missing)? {
+            if is_listed && !former.may_have_ids {
+                is_listed = is_recent(parts, former.until).map_err(missing)?;
+            }
+            if is_listed || former.may_have_ids {
                 found.keys.push(FormerKey::new(former.key, former.until));
             }
         }
@@ -112,13 +117,10 @@ pub(super) async fn submit(
         return Ok(first);
     }
 
-    // A full list may lack the key that has used the id.
-    let is_complete = of(handle, group.client).await?.keys.len() < FormerKeys::KEYS_MAX;
     let genesis = &handle.parts.who.genesis;
     let bounds = genesis.parameters.bounds();
     let refused = group.transactions(&bounds).into_iter().flatten().next();
-    if is_complete
-        && let Some(key) = key
+    if let Some(key) = key
         && let Some(mut transaction) = refused
     {
         transaction.expiry = transaction.expiry.minus(1);
@@ -172,9 +174,19 @@ async fn earlier_answer(
         return Ok(None);
     }
 
-    let oldest_of_full_list = earlier.get(FormerKeys::KEYS_MAX - 1);
-    let may_lack_keys = oldest_of_full_list.is_some_and(|oldest| oldest.may_have_ids);
-    for former in earlier {
+    let mut ids = Vec::new();
+    for former in &earlier {
+        let sequence = signed_operations::sequence(&former.key, Some(id))?;
+        ids.push(api::IdOfKey::new(former.key, sequence));
+    }
+    let are_used = used(handle, ids).await?;
+
+    let may_lack_keys = earlier.len() >= FormerKeys::KEYS_MAX;
+    for (former, is_used) in earlier.into_iter().zip(are_used) {
+        if !is_used {
+            continue;
+        }
+
         let sequence = signed_operations::sequence(&former.key, Some(id))?;
         let attempt = Transaction {
             sequence,

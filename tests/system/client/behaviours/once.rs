@@ -376,7 +376,7 @@ fn a_write_with_an_id_is_not_signed_without_the_list_of_former_keys(scene: &mut 
     let call = with_id(put(&key, "1"), &key);
     let proxy = Liar::asking(&scene.members[0], "/v1/former-keys/", "/v1/unknown/");
     scene.connect_within(&[proxy.url()], 2);
-    scene.fails(&call, "timed_out");
+    assert!(scene.fails(&call, "failed").contains("former key"));
 
     scene.settle();
     scene.connect_to_all();
