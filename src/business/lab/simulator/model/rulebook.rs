@@ -24,6 +24,13 @@ fields.name = 'text'
 [spaces.visits]
 owner = 'bob'
 fields.site = { refers_to = 'sites' }
+[spaces.wells]
+owner = 'alice'
+fields.name = 'text'
+[spaces.samples]
+owner = 'bob'
+forgettable = true
+fields.well = { refers_to = 'wells' }
 ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -17,6 +17,7 @@ use crate::plan::{Company, Kind, Step};
 
 const PIECES: &str = "alice/_documents/packs/";
 const SITE: &str = "sites/1";
+const WELL: &str = "wells/1";
 const VISIT: &str = "visits/1";
 
 impl World {
@@ -80,15 +81,22 @@ impl World {
         let change = if self.exists(VISIT).await? {
             Transaction::default().delete(VISIT)
         } else {
-            self.write_site().await?;
+            self.write_place(SITE).await?;
             Transaction::default().put(VISIT, r#"{"site":"1"}"#)
         };
         self.submit(Company::Bob, Operation::Transact(change)).await
     }
 
-    /// The deletion must succeed exactly if no visit refers to the site.
+    /// The deletion must succeed exactly if no visit refers to the site. That of a well must always
+    /// fail, because the members cannot see which one a sample refers to.
     async fn delete_site(&mut self, step: &Step) -> Result<Outcome> {
-        self.write_site().await?;
+        self.write_place(WELL).await?;
+        let deletion = Operation::Transact(Transaction::default().delete(WELL));
+        let outcome = self.submit(Company::Alice, deletion).await?;
+        let is_deleted = !self.exists(WELL).await?;
+        self.require_refusal(step, outcome, is_deleted);
+
+        self.write_place(SITE).await?;
         let deletion = Operation::Transact(Transaction::default().delete(SITE));
         let outcome = self.submit(Company::Alice, deletion).await?;
 
@@ -104,11 +112,11 @@ impl World {
         Ok(outcome)
     }
 
-    async fn write_site(&self) -> Result<()> {
-        let put = Operation::Transact(Transaction::default().put(SITE, r#"{"name":"yard"}"#));
+    async fn write_place(&self, key: &'static str) -> Result<()> {
+        let put = Operation::Transact(Transaction::default().put(key, r#"{"name":"yard"}"#));
         let outcome = self.submit(Company::Alice, put).await?;
         if outcome != Outcome::Done {
-            return Err(format!("writing {SITE} gives {outcome:?}").into());
+            return Err(format!("writing {key} gives {outcome:?}").into());
         }
         Ok(())
     }
