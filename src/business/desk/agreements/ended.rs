@@ -113,7 +113,11 @@ impl Desk {
                 None if author.is_some() => continue,
                 None => None,
                 // It only seemed to have expired, because the desk's clock was ahead.
-                Some(note) if note.ending() == Some(Ending::Expired) => note.author,
+                Some(Note {
+                    author,
+                    ended: Some(ended),
+                    ..
+                }) if ended.ending == Ending::Expired => author,
                 Some(_) => continue,
             };
             let key = key_of(Shelf::Proposal, &id);
@@ -220,11 +224,5 @@ impl Desk {
         }
         let age_s = self.store.corrected_now_s().saturating_sub(note.time_s);
         DECIDED_RETENTION.saturating_sub(Duration::from_secs(age_s))
-    }
-}
-
-impl Note {
-    fn ending(&self) -> Option<Ending> {
-        self.ended.as_ref().map(|ended| ended.ending)
     }
 }

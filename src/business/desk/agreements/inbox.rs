@@ -82,13 +82,10 @@ struct Cached {
 
 impl Gist {
     fn of(case: &Case, approvers: usize, own_company: &str, book: &Book) -> Self {
-        let lines = match &case.opened {
-            Ok(opened) => outline(opened, book),
-            Err(_) => vec!["The terms cannot be shown".into()],
-        };
-
+        let mut lines = vec!["The terms cannot be shown".into()];
         let mut tasks = Vec::new();
         if let Ok(opened) = &case.opened {
+            lines = outline(opened, book);
             for (key, value) in &opened.outline().changes {
                 let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
                 tasks.extend(tasks_performed_by(key, &fields, book));

@@ -3,6 +3,7 @@
 use consortium_client::is_invisible;
 use consortium_crypto::{Digest, sha256};
 use consortium_rulebook::Space;
+use consortium_sheets::{Notation, Zone};
 use lettre::Message;
 use lettre::message::SinglePart;
 use lettre::message::header::{HeaderName, HeaderValue};
@@ -73,7 +74,8 @@ impl Letter<'_> {
     fn item_line(&self, item: &InboxItem) -> String {
         let mut parts = self.describe(Some(&item.title), &item.subject);
         if let Some(date) = &item.due_date {
-            parts.push(format!("due {date} ({})", self.zone()));
+            let day = self.notation().day(date);
+            parts.push(format!("due {day} ({})", self.zone()));
         } else if let Some(time) = &item.due {
             parts.push(format!("due {}", self.time(time)));
         }
@@ -119,11 +121,7 @@ impl Letter<'_> {
             && (self.config.private_values || !amount.is_private)
             && let Some(field) = space.and_then(|space| space.field(space.amount.as_ref()?))
         {
-            parts.push(format!(
-                "{} {}",
-                amount.value,
-                field.unit.as_deref().unwrap_or_default()
-            ));
+            parts.push(self.notation().show(field, &amount.value));
         }
         parts
     }
@@ -135,14 +133,20 @@ impl Letter<'_> {
     }
 
     fn time(&self, written: &str) -> String {
-        format!("{:.16} (UTC)", written.replace('T', " "))
+        format!("{} ({})", self.notation().time(written), self.zone())
     }
 
-    fn zone(&self) -> &str {
-        let rulebook = self.book.rulebook.as_ref();
-        rulebook
-            .and_then(|rulebook| rulebook.time_zone())
-            .unwrap_or("UTC")
+    /// The desk does not know where a reader is, so times are in the rulebook's zone.
+    fn zone(&self) -> Zone {
+        self.book
+            .rulebook
+            .as_ref()
+            .map(Zone::of)
+            .unwrap_or_default()
+    }
+
+    fn notation(&self) -> Notation {
+        Notation::new(None, self.zone(), self.book.rulebook.as_ref())
     }
 }
 

@@ -8,18 +8,16 @@ use std::time::Duration;
 
 use consortium_util::text_file;
 use hyper::Request;
-use hyper::header::CONTENT_TYPE;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::AsyncSmtpConnection;
 use lettre::transport::smtp::commands::Auth;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use url::form_urlencoded;
 
 use super::settings::OauthConfig;
 use super::smtp::Failure;
-use crate::access::provider::transport::{Transport, causes, refusal};
+use crate::access::provider::transport::{Transport, refusal};
 
 /// A token is renewed halfway through its lifetime, and at least this often.
 const USE_TIME_MAX: Duration = Duration::from_hours(1);
@@ -88,14 +86,8 @@ impl<'a> Oauth<'a> {
             form.push(("grant_type", "client_credentials".into()));
         }
 
-        let body = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(form)
-            .finish();
-        let request = Request::post(config.token_url.as_str())
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(body.into_bytes())
-            .map_err(causes)?;
-        let response = self.transport.send(request).await.map_err(causes)?;
+        let request = Request::post(config.token_url.as_str());
+        let response = self.transport.send_form(request, &form).await?;
         if !response.status().is_success() {
             return Err(refusal(&response));
         }

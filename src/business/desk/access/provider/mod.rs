@@ -14,7 +14,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use consortium_util::text_file;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use hyper::header::{ACCEPT, AUTHORIZATION};
 use hyper::{Request, StatusCode};
 use openidconnect::core::{
     CoreAuthPrompt, CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod,
@@ -374,9 +374,7 @@ impl Provider {
                 && !methods.contains(&CoreClientAuthMethod::ClientSecretBasic)
         });
 
-        let mut request = Request::post(endpoint.as_str())
-            .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut request = Request::post(endpoint.as_str());
         let mut form = vec![
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -394,11 +392,7 @@ impl Provider {
             Some(secret) => request = request.header(AUTHORIZATION, basic_credentials(id, secret)),
         }
 
-        let body = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(form)
-            .finish();
-        let request = request.body(body.into_bytes()).map_err(causes)?;
-        self.transport.send(request).await.map_err(causes)
+        self.transport.send_form(request, &form).await
     }
 
     async fn verifier(&self, age_max: Duration) -> Result<Verifier, String> {

@@ -8,9 +8,11 @@ use std::time::Duration;
 use consortium_outbound::{Client, Connector, Proxying, options};
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
+use hyper::header::{ACCEPT, CONTENT_TYPE};
+use hyper::http::request::Builder;
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
 use tokio::time::timeout;
-use url::Url;
+use url::{Url, form_urlencoded};
 
 use crate::config::is_protected;
 
@@ -28,7 +30,23 @@ impl Transport {
         ))
     }
 
-    pub(crate) async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
+    /// Sends `form` to a token endpoint.
+    pub(crate) async fn send_form(
+        &self,
+        request: Builder,
+        form: &[(&str, impl AsRef<str>)],
+    ) -> Result<HttpResponse, String> {
+        let body = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(form)
+            .finish();
+        let request = request
+            .header(ACCEPT, "application/json")
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(body.into_bytes());
+        self.send(request.map_err(causes)?).await.map_err(causes)
+    }
+
+    pub(super) async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
         // The provider's description names the other addresses, which get secrets too.
         if !Url::parse(&request.uri().to_string()).is_ok_and(|url| is_protected(&url)) {
             return Err(io::Error::other("one of its addresses does not use HTTPS"));
@@ -61,7 +79,7 @@ pub(crate) fn refusal(response: &HttpResponse) -> String {
     format!("it has responded with {}: {text:.300}", response.status())
 }
 
-pub(crate) fn causes(error: impl Error) -> String {
+pub(super) fn causes(error: impl Error) -> String {
     let chain = successors(Some(&error as &dyn Error), |error| (*error).source());
     Vec::from_iter(chain.map(ToString::to_string)).join(": ")
 }
