@@ -50,7 +50,9 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     let (ledger, mut violations) = (Ledger::start(plan, "records", false), Vec::new());
     let [imported, repeated] = ["created", "unchanged"].map(|outcome| {
         let mut import = command(&ledger, &["import", "--prefix=claims/", "--key-column=id"]);
-        import.arg(&sheet).args(["-o", "json"]);
+        import
+            .arg(&sheet)
+            .args(["--types=amount=number", "-o", "json"]);
         let figure = measure(import.stdout(File::create(&report).expect("a writable directory")));
         let counts: Value =
             serde_json::from_slice(&fs::read(&report).expect("it exists")).expect("JSON");

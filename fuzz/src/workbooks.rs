@@ -22,7 +22,7 @@ const ROWS_MAX: usize = 10_000;
 pub const WORKBOOKS: Target = Target {
     name: "workbooks",
     budget: Budget {
-        // A few bytes may repeat cells up to the reader's own bound of 512 MiB.
+        // Only the product's child process bounds what `calamine` copies for each style.
         fixed: Cost {
             peak_bytes: 1 << 30,
             allocated_bytes: 16 << 30,

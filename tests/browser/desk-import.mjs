@@ -108,12 +108,12 @@ test("a layout is corrected from its preview, and saved for the next bill", asyn
     Number: "E1",
     Payee: "bob",
   });
-  await user.seesInDialog(/cell B4.*different numbers.*Line 6.*totals/s);
+  await user.seesInDialog(/cell B4.*different numbers.*Line 6.*subtotal/s);
   await assertAccessible(user, "import-layout");
 
   await correct({ "The file writes": "en-GB" });
   await user.click("Skip rows like line 6");
-  await user.seesInDialog(/becomes an agreement.*Cable tray\s+1,?250/s);
+  await user.seesInDialog(/Skipped\s+2.*becomes an agreement.*line 6 is skipped.*Cable tray\s+1,?250/s);
   await user.fill({ "Layout's name": "Monthly bill" });
   await user.click("Save layout");
   await user.seesInDialog(/Monthly bill/);

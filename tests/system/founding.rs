@@ -47,7 +47,8 @@ fn a_ledger_from_init_takes_only_named_keys_and_only_values_in_spaces() {
     let _dev = Dev::start(&place, &[]);
 
     fs::write(place.path("invoices.csv"), "number,total\n1,98765.43\n").expect("written");
-    let import = "import invoices.csv --prefix invoices/ --key-column number --as alice";
+    let import = "import invoices.csv --prefix invoices/ --key-column number --as alice \
+                  --types total=number";
     fails(import, "undeclared");
     fails(
         "submit --as alice put invoices/1 98765.43",

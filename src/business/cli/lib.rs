@@ -40,6 +40,9 @@ use {consortium_admin::Cluster, consortium_cli::shell::target::Targets};
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 /// `commit` is the version of the source that `--version` reports.
 pub fn main(arguments: Vec<OsString>, commit: &str) -> ExitCode {
+    if let Some(code) = consortium_sheets::unpack_if_child(&arguments) {
+        return code;
+    }
     consortium_cli::main::<Business>(arguments, commit)
 }
 

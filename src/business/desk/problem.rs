@@ -27,6 +27,7 @@ pub(crate) enum Code {
     Closed,
     Incomplete,
     OutcomeUnknown,
+    Cancelled,
     Rule,
     Rejected,
     NeedsApproval,
@@ -42,9 +43,9 @@ pub(crate) enum Code {
 pub(crate) struct Problem {
     /// A stable name: `unauthenticated` (401), `forbidden` or `forgery` (403), `not_found` (404),
     /// `invalid` (400), `too_large` (413), `media_type` (415), `changed`, `key_reused`, `closed`,
-    /// `incomplete` or `outcome_unknown` (409), `rule`, `needs_approval`, `needs_upgrade` or
-    /// `rejected` (422), `busy` (429), `not_current` or `unavailable` (503), or `internal` (500).
-    /// After 429, 500 or 503, repeat the request with the same idempotency key.
+    /// `incomplete`, `cancelled` or `outcome_unknown` (409), `rule`, `needs_approval`,
+    /// `needs_upgrade` or `rejected` (422), `busy` (429), `not_current` or `unavailable` (503), or
+    /// `internal` (500). After 429, 500 or 503, repeat the request with the same idempotency key.
     #[schemars(with = "String")]
     pub(crate) code: Code,
     /// An explanation for people. It can quote a partner's text.
@@ -82,6 +83,7 @@ impl Code {
             | Self::KeyReused
             | Self::Closed
             | Self::Incomplete
+            | Self::Cancelled
             | Self::OutcomeUnknown => 409,
             Self::TooLarge => 413,
             Self::MediaType => 415,

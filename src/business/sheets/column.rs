@@ -70,7 +70,7 @@ pub(crate) struct Column {
     /// The name of its field.
     pub(crate) name: String,
     pub(crate) kind: Kind,
-    /// Whether the user or the rulebook has given its type.
+    /// Whether the layout or the rulebook has given its type. Otherwise it has text.
     pub(crate) is_stated: bool,
     /// Whether the user has given its type, which confirms cells that look like mistakes. The
     /// rulebook cannot do that, because its authors have not seen the file.
@@ -78,35 +78,29 @@ pub(crate) struct Column {
     pub(crate) is_key: bool,
     /// Its part of the layout, with what the locale decides.
     pub(crate) layout: ColumnLayout,
-    field: Option<Field>,
+    pub(crate) field: Option<Field>,
     notation: Notation,
 }
 
-/// Returns the JSON for one cell of `row`, unless it is empty.
+/// Returns the JSON for the cell at `index` as a value of `field`, unless the cell is empty.
 pub(crate) fn read_field(
     row: &Row,
     index: usize,
     field: &Field,
     notation: &Notation,
 ) -> Result<Option<String>, Problem> {
-    let column = Column::with_notation(
-        index,
-        ColumnLayout::default(),
-        Some(field),
-        notation.clone(),
-    );
-    let cell = column.cell(row)?;
-    if cell.is_empty() {
-        return Ok(None);
-    }
-    column.read(column.kind, &cell, row.origin(index)).map(Some)
+    let layout = ColumnLayout {
+        field: Some(field.name.clone()),
+        ..ColumnLayout::default()
+    };
+    Column::with_notation(index, layout, Some(field), notation.clone()).read(row)
 }
 
 impl Column {
     pub(crate) fn new(
         index: usize,
         mut layout: ColumnLayout,
-        declared: Option<&Field>,
+        field: Option<&Field>,
         options: &Options,
     ) -> Self {
         let locale = options.layout.locale;
@@ -115,50 +109,59 @@ impl Column {
             layout.order = layout.order.or(locale.order);
         }
 
-        let notation = Notation::new(locale, options.offset(), options.rulebook.as_ref());
-        Self::with_notation(index, layout, declared, notation)
-    }
-
-    pub(crate) fn with_notation(
-        index: usize,
-        layout: ColumnLayout,
-        declared: Option<&Field>,
-        mut notation: Notation,
-    ) -> Self {
+        let mut notation = Notation::new(locale, options.offset(), options.rulebook.as_ref());
         notation.decimal = layout.decimal;
         notation.order = layout.order;
+        notation.currency.clone_from(&layout.unit);
+        Self::with_notation(index, layout, field, notation)
+    }
 
-        let declared_kind = declared.map(|field| column_kind(&field.kind));
-        let is_confirmed = layout.kind.is_some() && !layout.plain;
+    fn with_notation(
+        index: usize,
+        layout: ColumnLayout,
+        field: Option<&Field>,
+        notation: Notation,
+    ) -> Self {
+        let kind = layout.kind.or(field.map(|field| column_kind(&field.kind)));
         let name = layout.field.clone();
         Self {
             index,
             name: name.unwrap_or_else(|| field_name(&layout.heading)),
-            kind: layout.kind.or(declared_kind).unwrap_or(Kind::Text),
-            is_stated: is_confirmed || declared.is_some(),
-            is_confirmed,
+            kind: kind.unwrap_or(Kind::Text),
+            is_stated: kind.is_some(),
+            is_confirmed: layout.kind.is_some() && !layout.plain,
             is_key: false,
             layout,
-            field: declared.cloned(),
+            field: field.cloned(),
             notation,
         }
-    }
-
-    /// Returns the reader of a single value, such as a constant.
-    pub(crate) fn of_field(name: &str, declared: Option<&Field>, options: &Options) -> Self {
-        let layout = ColumnLayout {
-            field: Some(name.into()),
-            ..ColumnLayout::default()
-        };
-        Self::new(0, layout, declared, options)
     }
 
     pub(crate) fn is_field(&self) -> bool {
         !self.layout.omit && !self.name.is_empty()
     }
 
-    fn declared_unit(&self) -> Option<&str> {
-        self.field.as_ref()?.unit.as_deref()
+    /// Returns the JSON for this column's cell of `row`, unless that is empty.
+    pub(crate) fn read(&self, row: &Row) -> Result<Option<String>, Problem> {
+        let mut cell = self.cell(row)?;
+        if cell.is_empty() {
+            return Ok(None);
+        }
+
+        // A workbook stores midnight like a day without a time.
+        let origin = row.origin(self.index);
+        let is_among_times = self.layout.has_times && self.kind == Kind::Date;
+        if is_among_times && origin == Origin::Date && !cell.contains('T') {
+            cell += "T00:00:00";
+        }
+        self.json(&cell, origin.is_number()).map(Some)
+    }
+
+    /// Returns the JSON for the text of a `cell`, which is not empty.
+    pub(crate) fn json(&self, cell: &str, is_number: bool) -> Result<String, Problem> {
+        let field = self.field.as_ref();
+        self.notation
+            .read_cell(&self.name, self.kind, field, cell, is_number)
     }
 
     /// Returns this column's cell of `row`, unless no type can make a value of it.
@@ -171,7 +174,6 @@ impl Column {
         if cell.contains('\0') {
             return Err(Problem::Control { column: column() });
         }
-
         if origin == Origin::DoubtfulZero && !self.is_confirmed {
             return Err(Problem::DoubtfulZero { column: column() });
         }
@@ -198,33 +200,41 @@ impl Column {
         if self.kind == Kind::Text {
             return Ok(label.map_or(cell, |label| tidy(&label.text)));
         }
-
         // Zero is the same in every unit.
-        if origin.is_number() && cell != "0" {
-            match label {
-                // A workbook stores 20% as 0.2.
-                Some(label) if label.unit == PERCENTAGE && self.declared_unit() == Some("%") => {
-                    let percent = number::parse(&format!("{cell}e+2"), '.');
-                    let percent = percent.ok_or_else(|| Problem::WrongType {
-                        column: column(),
-                        cell: cell.to_string(),
-                        expected: "a percentage",
-                    })?;
-                    return Ok(percent.json.into());
-                }
-                Some(label) => self.check_unit(&label.text, &label.unit)?,
-                None => self.check_unit(&cell, "")?,
+        if !matches!(self.kind, Kind::Number | Kind::Integer) || cell == "0" {
+            return Ok(cell);
+        }
+
+        match label {
+            // A workbook stores 20% as 0.2.
+            Some(label) if label.unit == PERCENTAGE && self.declared_unit() == Some("%") => {
+                let percent = number::parse(&format!("{cell}e+2"), '.');
+                return Ok(percent.map_or(cell, |percent| percent.json.into()));
             }
+            Some(label) => self.check_unit(&label.text, &label.unit)?,
+            None if origin.is_number() => self.check_unit(&cell, "")?,
+            None if self.declared_unit().is_none() => {
+                if let Some(currency) = Amount::split(&cell).and_then(|amount| amount.currency) {
+                    self.check_unit(&cell, currency)?;
+                }
+            }
+            None => {}
         }
         Ok(cell)
+    }
+
+    fn declared_unit(&self) -> Option<&str> {
+        self.field.as_ref()?.unit.as_deref()
     }
 
     fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
         let unit = unit_code(unit);
         if let Some(declared) = self.declared_unit()
             && !unit.is_empty()
-            && !amount::can_mean(unit, declared)
         {
+            if amount::can_mean(unit, declared) {
+                return Ok(());
+            }
             return Err(Problem::Mismatch {
                 column: self.name.clone(),
                 what: shown(cell),
@@ -232,10 +242,8 @@ impl Column {
             });
         }
 
-        // The rulebook's unit needs no confirmation by the layout.
         let expected = self.layout.unit.as_deref().map(unit_code);
-        let is_known = unit.is_empty() || self.declared_unit().is_some();
-        if expected == Some(unit) || is_known && !self.layout.needs_unit {
+        if expected == Some(unit) || unit.is_empty() && !self.layout.needs_unit {
             return Ok(());
         }
         Err(Problem::OtherUnit {
@@ -243,70 +251,5 @@ impl Column {
             cell: cell.into(),
             unit: unit.into(),
         })
-    }
-
-    /// Appends the JSON for `cell`, which is not empty.
-    pub(crate) fn push(
-        &self,
-        cell: &str,
-        origin: Origin,
-        out: &mut Vec<u8>,
-    ) -> Result<(), Problem> {
-        let json = match self.kind {
-            Kind::Number | Kind::Integer => self.number(cell, origin)?,
-            Kind::Date => serde_json::Value::from(self.date_text(cell, origin)?).to_string(),
-            Kind::Text | Kind::Boolean | Kind::Json => self.read(self.kind, cell, origin)?,
-        };
-        out.extend(json.bytes());
-        Ok(())
-    }
-
-    pub(crate) fn number(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
-        let json = self.read(self.kind, cell, origin)?;
-        if origin.is_number() {
-            return Ok(json);
-        }
-
-        if let Some(currency) = Amount::split(cell).and_then(|amount| amount.currency) {
-            self.check_unit(cell, currency)?;
-        }
-        let unsigned = cell.strip_prefix('+').unwrap_or(cell);
-        let reads_with = |decimal| number::parse(unsigned, decimal).is_some();
-        let is_plain = (reads_with('.') || reads_with(',')) && !number::is_code(cell);
-        if !self.is_stated && !is_plain {
-            return Err(self.unstated(cell));
-        }
-        Ok(json)
-    }
-
-    pub(crate) fn date_text(&self, cell: &str, origin: Origin) -> Result<String, Problem> {
-        // A workbook stores midnight like a day without a time.
-        let is_among_times = origin == Origin::Date && self.layout.has_times;
-        let json = if is_among_times && self.field.is_none() && !cell.contains('T') {
-            self.read(Kind::Date, &format!("{cell}T00:00:00"), origin)?
-        } else {
-            self.read(Kind::Date, cell, origin)?
-        };
-
-        // Forms such as `20261231` and `1.2.26` are as likely to be codes.
-        let mut numbers = cell.split(|c: char| !c.is_ascii_digit());
-        if !self.is_stated && !numbers.any(|digits| digits.len() == 4) {
-            return Err(self.unstated(cell));
-        }
-        Ok(json.trim_matches('"').to_owned())
-    }
-
-    fn read(&self, kind: Kind, cell: &str, origin: Origin) -> Result<String, Problem> {
-        let field = self.field.as_ref();
-        self.notation
-            .read_cell(&self.name, kind, field, cell, origin.is_number())
-    }
-
-    fn unstated(&self, cell: &str) -> Problem {
-        Problem::UnstatedType {
-            column: self.name.clone(),
-            cell: cell.to_owned(),
-            kind: self.kind,
-        }
     }
 }

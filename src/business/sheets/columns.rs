@@ -8,9 +8,9 @@ use crate::column::{Column, Kind};
 use crate::declared::is_required;
 use crate::error::{Error, Problem, shown};
 use crate::header::Header;
-use crate::layout::invalid;
+use crate::layout::{ColumnLayout, invalid};
 use crate::options::Options;
-use crate::row::{Origin, Row, tidy};
+use crate::row::{Row, tidy};
 use crate::{json, record};
 
 /// The columns of a table.
@@ -110,15 +110,13 @@ impl Columns {
         for index in &self.keys {
             let column = &self.all[*index];
             let cell = column.cell(row)?;
-            let origin = row.origin(*index);
 
             // A date that is the whole key stays as it is written.
-            let part = if cell.is_empty() {
-                String::new()
-            } else if column.kind == Kind::Integer {
-                column.number(&cell, origin)?
-            } else if column.kind == Kind::Date && self.keys.len() > 1 {
-                column.date_text(&cell, origin)?
+            let is_converted =
+                column.kind == Kind::Integer || column.kind == Kind::Date && self.keys.len() > 1;
+            let part = if is_converted {
+                let json = column.read(row)?.unwrap_or_default();
+                json.trim_matches('"').to_owned()
             } else {
                 cell.into_owned()
             };
@@ -152,10 +150,9 @@ impl Columns {
         out.extend(constants);
         for index in &self.fields {
             let column = &self.all[*index];
-            let cell = column.cell(row)?;
-            if !cell.is_empty() {
+            if let Some(json) = column.read(row)? {
                 json::push_name(&column.name, &mut out);
-                column.push(&cell, row.origin(column.index), &mut out)?;
+                out.extend(json.bytes());
             }
         }
 
@@ -178,7 +175,15 @@ pub(crate) fn constants(options: &Options) -> Result<Vec<u8>, Problem> {
 
         let declared = options.typed_space().and_then(|space| space.field(name));
         json::push_name(name, &mut out);
-        Column::of_field(name, declared, options).push(&text, Origin::Bare, &mut out)?;
+        let layout = ColumnLayout {
+            field: Some(name.clone()),
+            ..ColumnLayout::default()
+        };
+        out.extend(
+            Column::new(0, layout, declared, options)
+                .json(&text, false)?
+                .bytes(),
+        );
     }
     Ok(out)
 }

@@ -38,11 +38,10 @@ pub(crate) fn apply(header: &Header, options: &Options) -> Result<Layout, Error>
 
     let declared = options.row_fields();
     for (number, column) in (1..).zip(&mut layout.columns) {
-        let name = column
-            .field
-            .take()
-            .unwrap_or_else(|| field_name(&column.heading));
-        if let Some(field) = find_field(declared, &name) {
+        let stated = column.field.take();
+        let found = find_field(declared, stated.as_ref().unwrap_or(&column.heading));
+        let name = stated.unwrap_or_else(|| field_name(&column.heading));
+        if let Some(field) = found {
             column.field = Some(field.name.clone());
         } else if !name.is_empty() {
             // A column that only gives the key does not become a field.
@@ -86,6 +85,11 @@ fn correct_columns(layout: &mut Layout, header: &Header, options: &Options) -> R
         }
     };
 
+    // Numbers would fit any row, so they cannot show that this one has the headings.
+    if !numbered.is_empty() && !header.is_certain {
+        return Err(Problem::NoHeader.at(header.line));
+    }
+
     let columns = &mut layout.columns;
     let numbers = numbered.iter().map(|index| index + 1);
     columns.resize_with(
@@ -109,23 +113,31 @@ fn correct_columns(layout: &mut Layout, header: &Header, options: &Options) -> R
     }
 
     // Messages show the names of the fields, so `--types` accepts those first.
+    let by_field = |columns: &[ColumnLayout], name: &str| {
+        let mut fields = columns.iter().map(|column| column.field.as_deref());
+        fields.position(|field| field == Some(name))
+    };
     for (name, kind) in &options.types {
-        let by_field = columns
-            .iter()
-            .position(|column| column.field.as_ref() == Some(name));
-        let column = &mut columns[by_field.map_or_else(|| index_of(name), Ok)?];
+        let index = by_field(columns, name).map_or_else(|| index_of(name), Ok)?;
+        let column = &mut columns[index];
         column.field.get_or_insert_with(|| name.clone());
         column.kind = Some(*kind);
         column.plain = false;
     }
 
     let exists = |name: &str| !all_named(name).is_empty();
+    let has_default_key =
+        exists(&options.key_column) || by_field(columns, &options.key_column).is_some();
     let needs_key =
         layout.key_columns.is_empty() && layout.lines.is_none() && options.template().is_none();
-    if !options.is_key_column_default || needs_key && exists(&options.key_column) {
+    if !options.is_key_column_default || needs_key && has_default_key {
         layout.key_columns.clear();
         for name in options.key_names(exists) {
-            layout.key_columns.push(index_of(name)? + 1);
+            let index = match by_field(&layout.columns, name) {
+                Some(index) if !exists(name) => index,
+                Some(_) | None => index_of(name)?,
+            };
+            layout.key_columns.push(index + 1);
         }
     }
     Ok(())

@@ -1,9 +1,7 @@
 //! Takes the names and types of columns, and the keys of rows, from the ledger's rulebook.
 //!
-//! A declared type is read like one that `--types` states, so nothing is guessed from the cells,
-//! but it turns off no check for mistakes. Each entry is then checked against the fields of its
-//! space. In a confidential or forgettable space, the members cannot make that check, because they
-//! do not see the values.
+//! Each entry is then checked against the fields of its space. In a confidential or forgettable
+//! space, the members cannot make that check, because they do not see the values.
 
 use consortium_rulebook::{self as rulebook, Field, Form, KeyTemplate, Mismatch, Space};
 
@@ -21,7 +19,7 @@ impl Options {
         space.filter(|space| !space.fields.is_empty())
     }
 
-    /// Returns the offset of times without one. UTC is no default if the rulebook has another zone.
+    /// Returns the zone of times without an offset. UTC is no default if the rulebook has another.
     pub(crate) fn offset(&self) -> Option<Zone> {
         match self.rulebook.as_ref().and_then(|book| book.time_zone()) {
             None | Some("UTC") => Some(self.utc_offset.clone().unwrap_or_default()),
@@ -100,15 +98,6 @@ pub(crate) fn note(options: &Options) -> Option<String> {
 pub fn means(heading: &str, field: &str) -> bool {
     let letters = |name: &str| field_name(name).replace([' ', '_', '-'], "");
     letters(heading) == letters(field)
-}
-
-/// Returns whether a header with these `names` has a column for `field`, or may have one that
-/// `--rename` gives by its number.
-pub(crate) fn has_column(names: &[String], field: &str, options: &Options) -> bool {
-    let is_renamed = |(old, new): &(String, String)| {
-        means(new, field) && (names.contains(&field_name(old)) || number::is_digits(old))
-    };
-    names.iter().any(|name| means(name, field)) || options.renamed.iter().any(is_renamed)
 }
 
 pub(crate) fn is_required(field: &Field) -> bool {

@@ -4,6 +4,7 @@ use std::{fmt, io};
 
 use crate::Kind;
 use crate::row::column_name;
+use crate::workbook::Fault;
 
 /// A message abbreviates longer cells.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -18,8 +19,6 @@ pub struct Error {
     pub line: Option<u64>,
     /// The index of the cell that is at fault.
     pub column: Option<usize>,
-    /// Whether the rulebook declares the types, so that reading a column as text would not help.
-    pub is_typed: bool,
     /// The row's key, if it could be read.
     pub key: Option<String>,
     /// A description of the problem.
@@ -32,16 +31,8 @@ pub struct Error {
 pub enum Problem {
     #[error("{source}")]
     Io { source: io::Error },
-    #[error("this is an .xls workbook, or a workbook with a password")]
-    OldWorkbook,
-    #[error("this is not a readable .xlsx or .ods workbook: {}", shown(reason))]
-    DamagedWorkbook { reason: String },
-    #[error("the workbook needs more than {mebibytes} MiB when it is unpacked")]
-    LargeWorkbook { mebibytes: u64 },
-    #[error("the workbook has several sheets: {found}")]
-    SeveralSheets { found: String },
-    #[error("no sheet is named {}. The sheets are: {found}", shown(name))]
-    NoSheet { name: String, found: String },
+    #[error(transparent)]
+    Workbook(Fault),
     #[error("this is a text file, which has no sheets")]
     NoWorkbook,
     #[error("the column {} has the error {}", shown(column), shown(cell))]
@@ -67,29 +58,16 @@ pub enum Problem {
     #[error("the file is empty")]
     Empty,
     #[error("the text is not valid {encoding}")]
-    Undecodable {
-        encoding: &'static str,
-        likely: Option<&'static str>,
-    },
-    #[error(
-        "the text is {} in {encoding}, but {} in UTF-8",
-        shown(cell),
-        shown(other)
-    )]
-    TwoEncodings {
-        encoding: &'static str,
-        cell: String,
-        other: String,
-        may_confirm: bool,
-    },
+    Undecodable { encoding: &'static str },
     #[error("the row is longer than 1 MiB, or a quote in it is never closed")]
     LongRow,
     #[error("a quote in the row is never closed")]
     OpenQuote,
-    #[error("a quote opens a cell, but text follows the quote that closes it on line {last_line}")]
-    MisplacedQuote { last_line: u64 },
-    #[error("a quote is closed only on line {last_line}, although each line looks like a row")]
-    SwallowedRows { last_line: u64 },
+    #[error(
+        "a quote in the column {} encloses lines that look like rows",
+        shown(column)
+    )]
+    SwallowedRows { column: String },
     #[error("no row has a field named {}", shown(name))]
     NoField { name: String },
     #[error("an export cannot get other columns, or a key from several columns")]
@@ -98,8 +76,10 @@ pub enum Problem {
     NoColumn { name: String, found: String },
     #[error("two columns are named {}", shown(name))]
     RepeatedColumn { name: String },
-    #[error("either this line or line {other_line} could be the header")]
-    TwoHeaders { other_line: u64 },
+    #[error("this row may be data, and no other row has the names of the fields")]
+    NoHeader,
+    #[error("this row looks like data, but is above the header on line {header_line}")]
+    DataAboveHeader { header_line: u64 },
     #[error("this is a second header, whose columns or their order differ from line {first_line}")]
     ChangedHeader { first_line: u64 },
     #[error("the header has over 1,000 columns, or a very long name")]
@@ -107,21 +87,20 @@ pub enum Problem {
     #[error("the column {} is not part of an export", shown(name))]
     ForeignColumn { name: String },
     #[error("{} is in column {number}, which has no name", shown(cell))]
-    UnnamedColumn {
-        number: usize,
-        cell: String,
-        is_in_workbook: bool,
-    },
+    UnnamedColumn { number: usize, cell: String },
     #[error("the row has {cells} of the header's {columns} cells")]
     ShortRow { cells: usize, columns: usize },
     #[error("the row has no key in the column {}", shown(column))]
     NoKey { column: String },
     #[error("the column {} contains a control character", shown(column))]
     Control { column: String },
-    #[error("this looks like a row of totals")]
-    Totals,
-    #[error("this could be either data or a row of totals")]
-    DoubtfulTotals,
+    #[error("this row may be a subtotal of other rows")]
+    Subtotal { is_clear: bool },
+    #[error(
+        "the rulebook gives no type to columns that need not be text: {}",
+        types(columns)
+    )]
+    UnknownTypes { columns: Vec<(String, Kind)> },
     #[error(
         "{} has no offset, and the rulebook's time zone is not UTC",
         shown(cell)
@@ -142,16 +121,6 @@ pub enum Problem {
         column: String,
         cell: String,
         unit: String,
-    },
-    #[error(
-        "{} in the column {} is not a {kind} in plain form",
-        shown(cell),
-        shown(column)
-    )]
-    UnstatedType {
-        column: String,
-        cell: String,
-        kind: Kind,
     },
     #[error("{} in the column {} can {readings}", shown(cell), shown(column))]
     Ambiguous {
@@ -225,7 +194,6 @@ impl Problem {
         | Self::NoKey { column }
         | Self::Control { column }
         | Self::OtherUnit { column, .. }
-        | Self::UnstatedType { column, .. }
         | Self::Ambiguous { column, .. }
         | Self::WrongType { column, .. }
         | Self::LocalTime { column, .. }
@@ -237,220 +205,163 @@ impl Problem {
         Some(column)
     }
 
-    fn advice(&self, is_typed: bool) -> String {
-        let as_type =
-            |column: &str, kind| format!("--types {}", shown(&format!("{column}={kind}")));
-        let as_text = |column: &str| as_type(column, Kind::Text);
-        let or_as_text = |advice: &str, column: &str| {
-            if is_typed {
-                return advice.to_owned();
-            }
-            format!(
-                "{advice}, or keep the cells as they are with {}",
-                as_text(column)
-            )
+    /// Returns the next step, which names an option of `consortium import` if the user `has_flags`.
+    /// Any other user can edit only the file and its layout.
+    pub fn advice(&self, has_flags: bool) -> String {
+        let either = |with_flags: &str, without: &str| {
+            String::from(if has_flags { with_flags } else { without })
         };
+        let confirm = |advice: &str, column: &str, kind: Kind| {
+            let flag = format!("add --types {}", shown(&format!("{column}={kind}")));
+            let choice = format!("choose the type {kind} for the column");
+            format!("{advice}, {}", either(&flag, &choice))
+        };
+
         match self {
-            Self::Layout { .. } => "correct the layout or the file".into(),
-            Self::LongRecord => "divide the rows between several records".into(),
-            Self::DoubtfulZero { column } => format!(
-                "{RECALCULATE}. If 0 is right, confirm it with {}",
-                as_type(column, Kind::Number)
-            ),
             Self::Io { .. } | Self::Empty => "check the file".into(),
-            Self::OldWorkbook | Self::DamagedWorkbook { .. } => {
+            Self::Layout { .. } => "correct the layout or the file".into(),
+            Self::Workbook(Fault::Damaged { .. }) => {
                 "save it as .xlsx or .ods, without a password".into()
             }
-            Self::LargeWorkbook { .. } => {
-                "save the sheet as \"CSV UTF-8\", which can have any size".into()
+            Self::Workbook(Fault::Large) => "save the sheet as \"CSV UTF-8\"".into(),
+            Self::Workbook(Fault::SeveralSheets { .. } | Fault::NoSheet { .. }) => {
+                either("choose one with --sheet", "name the sheet in the layout")
             }
-            Self::SeveralSheets { .. } | Self::NoSheet { .. } => "choose one with --sheet".into(),
-            Self::NoWorkbook => "remove --sheet".into(),
-            Self::FailedFormula { column, .. } => {
-                format!("correct the cell, or add --omit {}", shown(column))
-            }
-            Self::Uncalculated { .. } => RECALCULATE.into(),
-            Self::MergedNumber { column } => or_as_text("unmerge the cells", column),
-            Self::MisplacedQuote { .. } => {
-                "remove the stray quote, or put quotes around the cell and double those inside"
-                    .into()
-            }
-            Self::SwallowedRows { .. } => {
-                "remove the stray quote. If the cell really has several lines, put quotes around \
-                 the row's key too"
-                    .into()
-            }
-            Self::NoField { .. } => "check the names in --rename and --omit".into(),
-            Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
-            Self::FloatKey { column, .. } if is_typed => {
-                format!("remove the fraction, or keep it with {}", as_text(column))
-            }
-            Self::FloatKey { column, .. } => format!(
-                "drop the fraction with {}, or keep it in the key with {}",
-                as_type(column, Kind::Integer),
-                as_text(column)
+            Self::NoWorkbook => either("remove --sheet", "remove the sheet from the layout"),
+            Self::Undecodable { .. } => either(
+                "save it as UTF-8, or name its encoding, such as --encoding windows-1252",
+                "save it as \"CSV UTF-8\", or name its encoding in the layout, such as windows-1252",
             ),
-            Self::OtherUnit { column, unit, .. } => {
-                let advice = format!(
-                    "correct the cell, or state the unit {} in the layout",
-                    shown(unit)
-                );
-                or_as_text(&advice, column)
-            }
-            Self::UnstatedType { column, kind, .. } => {
-                let advice = format!("confirm the type with {}", as_type(column, *kind));
-                or_as_text(&advice, column)
-            }
-            Self::JsonArray => "convert it with `jq -c '.[]'`".into(),
-            Self::Undecodable {
-                likely: Some(likely),
-                ..
-            } => {
-                format!("save the file as UTF-8, or name its encoding, such as --encoding {likely}")
-            }
-            Self::TwoEncodings {
-                encoding,
-                may_confirm: true,
-                ..
-            } => {
-                format!("save all rows as UTF-8. If the first is right, add --encoding {encoding}")
-            }
-            Self::Undecodable { .. } | Self::TwoEncodings { .. } => {
-                "save all rows as UTF-8, and add --encoding utf-8".into()
-            }
-            Self::NoColumn { .. } => {
-                "check the names in --key-column, --types, --rename and --omit".into()
-            }
-            Self::RepeatedColumn { .. } => {
-                "correct the header, or give the number of one column to --rename or --omit".into()
-            }
+            Self::JsonArray => either("convert it with `jq -c '.[]'`", "save the records as CSV"),
+            Self::NoHeader => either(
+                "if the file has no headings, add --header-row 0 and name the columns as in --rename \
+                 1=FIELD,2=FIELD. Otherwise give their line to --header-row",
+                "state the header row in the layout, which is 0 if the file has no headings",
+            ),
+            Self::DataAboveHeader { header_line } => either(
+                &format!(
+                    "move the row, or skip all above the header with --header-row {header_line}"
+                ),
+                "move the row, or state the header row to skip all above it",
+            ),
+            Self::ChangedHeader { .. } => "split the file before this line".into(),
             Self::LargeHeader => "correct the header".into(),
-            Self::ChangedHeader { .. } => {
-                "split the file before this line, and import each part separately".into()
-            }
-            Self::TwoHeaders { .. } => {
-                "remove the title above the header, or state the header row".into()
-            }
+            Self::LongRecord => "divide the rows between several records".into(),
+            Self::NoColumn { .. } | Self::NoField { .. } => either(
+                "check the names in --key-column, --types, --rename and --omit",
+                "add the column, or choose another one in the layout",
+            ),
+            Self::RepeatedColumn { .. } => either(
+                "correct the header, or give the number of one column to --rename or --omit",
+                "rename or delete one of the columns",
+            ),
+            Self::UnnamedColumn { number, .. } => either(
+                &format!(
+                    "check the row's separators and quotes, or add --rename {number}=FIELD or --omit {number}"
+                ),
+                "check the row's separators and quotes, or choose the column's field or leave it out",
+            ),
+            Self::UndeclaredColumn { name, .. } => either(
+                &format!(
+                    "leave it out with --omit {}, or give it a field with --rename",
+                    shown(name)
+                ),
+                "choose its field, or leave it out",
+            ),
+            Self::MissingField { name, .. } => either(
+                &format!(
+                    "name its column with --rename COLUMN={name}, or give it a --constant. To change \
+                     only some fields of existing records, add --existing update"
+                ),
+                "choose its column, give it a value, or choose to update only the file's columns",
+            ),
+            Self::UnknownTypes { columns } => either(
+                &format!(
+                    "add --types \"{}\", with `text` for any that must stay as written",
+                    types(columns)
+                ),
+                "choose their types",
+            ),
+            Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()
             }
-            Self::UnnamedColumn {
-                number,
-                is_in_workbook: true,
-                ..
-            } => format!("name the column, or add --omit {number}"),
-            Self::UnnamedColumn { number, .. } => format!(
-                "put quotes around a cell that contains the separator, or else name the column, or \
-                 add --omit {number}"
-            ),
-            Self::Ambiguous { column, .. } => or_as_text(
-                "say how the file is written, such as --locale en-US or --locale de-DE",
-                column,
-            ),
-            Self::WrongType { column, .. } => or_as_text("correct the cell or --locale", column),
-            Self::ExportedNumber { .. } => {
-                "write it without a separator of thousands, or give the --locale of the export. If \
-                 it is meant as text, put an apostrophe before it"
-                    .into()
+            Self::Subtotal { is_clear } => {
+                let skip = if *is_clear {
+                    "--totals skip"
+                } else {
+                    "--skip LINE"
+                };
+                either(
+                    &format!(
+                        "leave it out with {skip}. To import the other such rows, add --totals keep"
+                    ),
+                    "skip the row, or choose to import such rows",
+                )
             }
+            Self::SwallowedRows { column } => confirm(
+                "remove the stray quote. If the lines are one cell",
+                column,
+                Kind::Text,
+            ),
+            Self::FloatKey { column, .. } => confirm(
+                "remove the fraction. If it belongs to the key",
+                column,
+                Kind::Text,
+            ),
+            Self::DoubtfulZero { column } => confirm(
+                &format!("{RECALCULATE}. If 0 is right"),
+                column,
+                Kind::Number,
+            ),
+            Self::Uncalculated { .. } => RECALCULATE.into(),
+            Self::FailedFormula { column, .. } => either(
+                &format!("correct the cell, or add --omit {}", shown(column)),
+                "correct the cell",
+            ),
+            Self::MergedNumber { .. } => "unmerge the cells".into(),
+            Self::OtherUnit { unit, .. } => {
+                format!(
+                    "correct the cell, or state the unit {} in the layout",
+                    shown(unit)
+                )
+            }
+            Self::Ambiguous { .. } => either(
+                "say how the file is written, such as --locale en-US or --locale de-DE",
+                "say how the file writes numbers and dates",
+            ),
+            Self::WrongType { .. } => either(
+                "correct the cell or --locale, or leave out the row with --skip LINE",
+                "correct the cell, or say how the file writes numbers and dates",
+            ),
+            Self::ExportedNumber { .. } => either(
+                "write it without a separator of thousands, or give the --locale of the export. If \
+                 it is meant as text, put an apostrophe before it",
+                "correct the cell, or say how the file writes numbers and dates",
+            ),
             Self::Rounded { .. } => {
                 "format the column as text in the spreadsheet, and enter its digits again".into()
             }
-            Self::Totals => {
-                "add --totals skip to leave it out, or --totals keep to import it".into()
-            }
-            Self::DoubtfulTotals => {
-                "name each total with --skip-like LINE, and import the rest with --totals keep"
-                    .into()
-            }
-            Self::LocalTime { .. } => {
-                "add an offset such as +01:00 to each time, or give --utc-offset for all".into()
-            }
-            Self::Incomplete => {
-                "remove the row, or export it again with --fields as a reader of its space".into()
-            }
-            Self::MissingField { name, .. } => {
-                format!(
-                    "name its column with --rename COLUMN={name}, give it a --constant, or correct \
-                     the layout that --save-layout writes. To change only some fields of existing \
-                     records, add --existing update"
-                )
-            }
-            Self::UndeclaredColumn { name, .. } => format!(
-                "leave it out with --omit {}, or give it the name of a field with --rename",
-                shown(name)
+            Self::LocalTime { .. } => either(
+                "name the zone of the file's times, such as --utc-offset Europe/London",
+                "add an offset such as +01:00 to each time",
             ),
-            Self::OutsidePrefix { .. } => "remove the row, or shorten --prefix".into(),
+            Self::Incomplete => either(
+                "remove the row, or export it again with --fields as a reader of its space",
+                "remove the row",
+            ),
+            Self::OutsidePrefix { .. } => {
+                either("remove the row, or shorten --prefix", "remove the row")
+            }
+            Self::OpenQuote => "remove the stray quote, or close it".into(),
             Self::LongRow
             | Self::Mismatch { .. }
-            | Self::OpenQuote
             | Self::ShortRow { .. }
             | Self::NoKey { .. }
             | Self::Control { .. }
             | Self::Json { .. }
             | Self::TwoValues => "correct, remove or skip the row".into(),
         }
-    }
-
-    /// Returns the next step for a user who can only edit the file and its layout.
-    pub fn advice_without_flags(&self) -> String {
-        let advice = match self {
-            Self::DoubtfulZero { .. } => {
-                return format!("{RECALCULATE}. If 0 is right, choose the column's type");
-            }
-            Self::Undecodable { .. } | Self::TwoEncodings { .. } => {
-                "check the text in a spreadsheet program, and save it as .xlsx or as \"CSV UTF-8\""
-            }
-            Self::SeveralSheets { .. } | Self::NoSheet { .. } | Self::NoWorkbook => {
-                "name the sheet in the layout"
-            }
-            Self::UndeclaredColumn { .. } => "choose its field, or leave it out",
-            Self::MissingField { .. } => {
-                "choose its column, give it a value, or choose to update only the file's columns"
-            }
-            Self::NoColumn { .. } | Self::NoField { .. } => {
-                "add the column, or choose another one in the layout"
-            }
-            Self::RepeatedColumn { .. } => "rename or delete one of the columns",
-            Self::UnnamedColumn { .. } => "give the column a heading, or delete it",
-            Self::LocalTime { .. } => "add an offset such as +01:00 to each time",
-            Self::Totals | Self::DoubtfulTotals => "skip the row, or choose to import totals",
-            Self::MergedNumber { .. } => "unmerge the cells",
-            Self::FailedFormula { .. } | Self::FloatKey { .. } => "correct the cell",
-            Self::WrongType { .. } | Self::ExportedNumber { .. } => {
-                "correct the cell, or say how the file writes numbers and dates"
-            }
-            Self::Ambiguous { .. } => "say how the file writes numbers and dates",
-            Self::UnstatedType { .. } => "choose the column's type",
-            Self::Incomplete | Self::OutsidePrefix { .. } => "remove the row",
-            Self::JsonArray => "save the records as CSV",
-            Self::LargeWorkbook { .. } => "split the workbook",
-            Self::Io { .. }
-            | Self::Empty
-            | Self::OldWorkbook
-            | Self::DamagedWorkbook { .. }
-            | Self::Uncalculated { .. }
-            | Self::MisplacedQuote { .. }
-            | Self::SwallowedRows { .. }
-            | Self::ReshapedExport
-            | Self::LargeHeader
-            | Self::TwoHeaders { .. }
-            | Self::ChangedHeader { .. }
-            | Self::ForeignColumn { .. }
-            | Self::Rounded { .. }
-            | Self::LongRow
-            | Self::Mismatch { .. }
-            | Self::OpenQuote
-            | Self::ShortRow { .. }
-            | Self::NoKey { .. }
-            | Self::Control { .. }
-            | Self::Json { .. }
-            | Self::Layout { .. }
-            | Self::LongRecord
-            | Self::OtherUnit { .. }
-            | Self::TwoValues => return self.advice(true),
-        };
-        advice.into()
     }
 
     pub(crate) fn at(self, line: u64) -> Error {
@@ -464,7 +375,7 @@ impl Problem {
 impl Error {
     /// Returns the next step for the user of `consortium import`.
     pub fn advice(&self) -> String {
-        self.problem.advice(self.is_typed)
+        self.problem.advice(true)
     }
 
     /// Returns the name of the cell that is at fault, such as `E7`.
@@ -478,7 +389,6 @@ impl From<Problem> for Error {
         Self {
             line: None,
             column: None,
-            is_typed: false,
             key: None,
             problem: Box::new(problem),
         }
@@ -508,6 +418,13 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+fn types(columns: &[(String, Kind)]) -> String {
+    let pairs = columns
+        .iter()
+        .map(|(name, kind)| format!("{}={kind}", name.escape_debug()));
+    Vec::from_iter(pairs).join(",")
+}
 
 /// Quotes text from the file, so that it cannot pass for a part of the message.
 pub(crate) fn shown(text: &str) -> String {

@@ -1,22 +1,27 @@
-//! Finds the separator and the header of a table, and checks that rows fit the header.
+//! Finds the header of a table, and checks that rows fit it.
+//!
+//! The header is the row with the most known headings. Those are the names and labels of the
+//! rulebook's fields, the columns that the options name, or the headings of a saved layout. The
+//! separator of a CSV file is the one that finds this row.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::amount::is_amount;
-use crate::declared;
+use crate::delimited::Csv;
 use crate::error::{Error, Problem, shown};
-use crate::export::{FIELD, is_export};
+use crate::export::is_export;
 use crate::layout::{ColumnLayout, invalid};
+use crate::notation::find_field;
 use crate::options::Options;
 use crate::row::{Row, Rows, field_name};
-use crate::splitter::Splitter;
-use crate::text::{Decoding, Text};
+use crate::text::{Encoding, Text};
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
+/// The earlier one wins a tie, because commas are the most common inside cells.
+const SEPARATORS: [u8; 4] = *b"\t;|,";
 /// How many rows are searched for the header.
 const HEADER_ROWS_MAX: usize = 50;
-/// A line above the header has at most a label and a value.
+/// A line above the header usually has at most a label and a value.
 const TITLE_CELLS_MAX: usize = 2;
 /// A row of data can have a heading or two in its cells, but hardly this many.
 const SHARED_HEADINGS_MIN: usize = 3;
@@ -28,59 +33,90 @@ pub(crate) const HEADING_BYTES_MAX: usize = 512;
 pub(crate) struct Header {
     /// `None` in a workbook.
     pub(crate) separator: Option<u8>,
+    /// It is 0 in a file without headings, whose `cells` are all empty.
     pub(crate) line: u64,
     pub(crate) cells: Vec<String>,
-    /// The number of rows above it that are not empty.
-    pub(crate) skipped: usize,
+    /// Whether the user has stated its line, or it has known headings and no figures.
+    pub(crate) is_certain: bool,
 }
 
-/// The most likely header under one separator.
+/// A row at the start of a file.
 struct Candidate {
-    header: Header,
-    /// The number of its cells that are not empty.
+    line: u64,
+    /// The number of its cells that are known headings, and of those that are not empty.
+    known: usize,
+    filled: usize,
+    has_figure: bool,
+}
+
+/// The rows that are searched for the header, as one separator splits them.
+struct Start {
+    separator: Option<u8>,
+    rows: Vec<Candidate>,
+    /// The index of the most likely header, and its cells.
+    best: usize,
+    cells: Vec<String>,
+    /// The most cells of any row.
     width: usize,
-    /// The first line that names the key's columns, which can be a title above the header.
-    key_line: Option<u64>,
-    /// The line of a row that is the header if this one is a wide title.
-    rival_line: Option<u64>,
-    /// A line above the header that has as many cells, and a number.
-    data_line: Option<u64>,
+    /// What has ended the search. A sample can end within a row, so this need not be a mistake.
+    error: Option<Error>,
 }
 
-/// Returns whether `row` has the layout's headings, or else names the columns that identify a row.
-fn names_key(row: &Row, options: &Options) -> bool {
-    let layout = &options.layout;
-    if !layout.columns.is_empty() {
-        let mut columns = layout.columns.iter().enumerate();
-        return columns.all(|(index, column)| is_same_heading(row.cell(index), &column.heading));
-    }
-
-    let names = Vec::from_iter(row.cells().map(field_name));
-    let has_column = |field: &str| declared::has_column(&names, field, options);
-    if layout.lines.is_some() {
-        let mut fields = options.row_fields().iter();
-        return fields.all(|field| field.is_optional || has_column(&field.name));
-    }
-    if let Some(template) = options.template() {
-        let is_given = |field: &str| {
-            options.is_derived(field) || layout.constants.contains_key(field) || has_column(field)
+impl Candidate {
+    fn of(row: &Row, options: &Options) -> Self {
+        let is_figure = |cell: &str| {
+            is_amount(cell)
+                || cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic)
         };
-        return is_export(&names) || template.fields().all(is_given);
+        Self {
+            line: row.line,
+            known: count_known(row, options),
+            filled: row.filled().count(),
+            has_figure: row.filled().any(is_figure),
+        }
     }
 
-    let exists = |name: &str| {
-        names.contains(&field_name(name)) || names.contains(&field_name(&format!("{FIELD}{name}")))
+    fn rank(&self) -> (usize, bool, usize) {
+        // A row of data can be wider than the header, and have a heading in one of its cells.
+        let width = match self.known {
+            0 => self.filled,
+            _ => self.filled.min(TITLE_CELLS_MAX + 1),
+        };
+        let is_title = self.known == 0 && self.filled == 1;
+        (self.known, !self.has_figure && !is_title, width)
+    }
+}
+
+fn count_known(row: &Row, options: &Options) -> usize {
+    let columns = &options.layout.columns;
+    if !columns.is_empty() {
+        let pairs = row.cells().zip(columns);
+        let same = pairs.filter(|(cell, column)| is_same_heading(cell, &column.heading));
+        return same.filter(|(cell, _)| !cell.trim().is_empty()).count();
+    }
+
+    let names = Vec::from_iter(row.filled().take(COLUMNS_MAX).map(field_name));
+    if is_export(&names) {
+        return names.len();
+    }
+
+    let mut stated = Vec::from_iter(options.key_column.split(','));
+    stated.push(&options.key_column);
+    stated.extend(options.renamed.iter().map(|(name, _)| name.as_str()));
+    stated.extend(options.types.iter().map(|(name, _)| name.as_str()));
+    stated.extend(options.omitted.iter().map(String::as_str));
+    // A column's number would also match a cell of data.
+    stated.retain(|name| name.parse::<usize>().is_err());
+
+    let is_known = |name: &&String| {
+        let is_stated = stated.iter().any(|other| is_same_heading(name, other));
+        is_stated
+            || name.len() <= HEADING_BYTES_MAX && find_field(options.row_fields(), name).is_some()
     };
-    options.key_names(exists).into_iter().all(exists)
+    BTreeSet::from_iter(names.iter().filter(is_known)).len()
 }
 
-/// Returns whether `row` is like `--,----`, which database clients print below the header.
-fn is_dashes(row: &Row) -> bool {
-    let is_dash = |c: char| matches!(c, '-' | '+' | ' ');
-    row.cells().all(|cell| cell.chars().all(is_dash)) && row.cells().any(|cell| cell.contains("--"))
-}
-
-/// Compares headings without their case and spaces. It does not allocate, as it sees every cell.
+/// Compares headings without their case and spaces. It does not allocate, as it sees every row.
 fn is_same_heading(left: &str, right: &str) -> bool {
     fn letters(text: &str) -> impl Iterator<Item = char> {
         let visible = text.chars().filter(|c| !c.is_whitespace());
@@ -89,142 +125,116 @@ fn is_same_heading(left: &str, right: &str) -> bool {
     letters(left).eq(letters(right))
 }
 
-impl Candidate {
-    /// Returns the first of the widest rows that name the key's columns, or of all if none does.
-    fn find(rows: &mut impl Rows, separator: Option<u8>, options: &Options) -> Option<Self> {
+impl Start {
+    fn read(rows: &mut impl Rows, separator: Option<u8>, options: &Options) -> Self {
+        let mut start = Self {
+            separator,
+            rows: Vec::new(),
+            best: 0,
+            cells: Vec::new(),
+            width: 0,
+            error: None,
+        };
+
+        let stated_line = options.layout.header_row.filter(|line| *line > 0);
         let mut row = Row::default();
-        let mut best: Option<Header> = None;
-        let mut best_rank = (false, 0);
-        let mut key_line = None;
-        let mut rival_line = None;
-        let mut first_data_lines = BTreeMap::new();
-
-        // A sample can end within a row, so errors are left to the pass over the whole file.
-        let stated_line = options.layout.header_row;
-        for skipped in 0..stated_line.map_or(HEADER_ROWS_MAX, |line| line as usize) {
-            if !rows.advance(&mut row).unwrap_or(false) {
-                break;
-            }
-            if stated_line.is_some_and(|line| line != row.line) {
-                continue;
+        while start.rows.len() < HEADER_ROWS_MAX {
+            match rows.advance(&mut row) {
+                Ok(true) if stated_line.is_none_or(|line| line == row.line) => {}
+                Ok(true) if stated_line > Some(row.line) => continue,
+                ended => {
+                    start.error = ended.err();
+                    break;
+                }
             }
 
-            let has_key = names_key(&row, options);
-            if has_key && key_line.is_none() {
-                key_line = Some(row.line);
+            let candidate = Candidate::of(&row, options);
+            let best = start.rows.get(start.best);
+            if best.is_none_or(|best| candidate.rank() > best.rank()) {
+                start.best = start.rows.len();
+                start.cells = row.cells().map(str::to_owned).collect();
             }
-            let width = row.cells().filter(|cell| !cell.trim().is_empty()).count();
-            let may_be_data = width > TITLE_CELLS_MAX || options.layout.lines.is_some();
-            if may_be_data && row.cells().any(|cell| is_amount(cell.trim())) {
-                first_data_lines.entry(width).or_insert(row.line);
-            }
-
-            // A row of data can be wider than the header, and have the key column's name in a cell.
-            let is_settled = best_rank > (true, TITLE_CELLS_MAX);
-            if (has_key, width) > best_rank && !is_settled {
-                best_rank = (has_key, width);
-                best = Some(Header {
-                    separator,
-                    line: row.line,
-                    cells: row.cells().map(str::to_owned).collect(),
-                    skipped,
-                });
-            } else if has_key
-                && is_settled
-                && let Some(header) = &best
-                && skipped == header.skipped + 1
-                && row.line > header.line + 1
-                && !row.cells().eq(&header.cells)
-            {
-                rival_line = Some(row.line);
-            }
+            start.width = start.width.max(row.cell_count());
+            start.rows.push(candidate);
         }
-
-        let header = best?;
-        let (_, width) = best_rank;
-        Some(Self {
-            data_line: first_data_lines
-                .remove(&width)
-                .filter(|line| *line < header.line),
-            header,
-            width,
-            key_line,
-            rival_line,
-        })
+        start
     }
 
-    fn into_header(self) -> Result<Header, Error> {
-        let mut header = self.header;
+    /// Says how well the separator fits. A wrong one ignores quotes, so it could find a table that
+    /// somebody has hidden in a cell, but not above the real header.
+    fn rank(&self, options: &Options) -> Option<(usize, Reverse<u64>, usize)> {
+        let best = self.rows.get(self.best)?;
+        if best.known == 0 || options.layout.header_row == Some(0) {
+            let split_rows = self.rows.iter().filter(|row| row.filled > 1);
+            return Some((0, Reverse(0), split_rows.count()));
+        }
+        let first = self.rows.iter().find(|row| row.known == best.known)?;
+        Some((best.known, Reverse(first.line), best.filled))
+    }
+
+    fn into_header(self, options: &Options) -> Result<Header, Error> {
+        let stated_line = options.layout.header_row;
+        let Some(best) = self.rows.get(self.best) else {
+            return Err(match (self.error, stated_line) {
+                (Some(error), _) => error,
+                (None, Some(line @ 1..)) => invalid(format!("line {line} has no header")),
+                (None, Some(0) | None) => Problem::Empty.into(),
+            });
+        };
+        let mut header = Header {
+            separator: self.separator,
+            line: stated_line.unwrap_or(best.line),
+            cells: self.cells,
+            is_certain: stated_line.is_some() || best.known > 0 && !best.has_figure,
+        };
 
         // Excel can add thousands of empty columns.
-        let named = header
-            .cells
-            .iter()
-            .rposition(|cell| !cell.trim().is_empty());
-        header.cells.truncate(named.map_or(0, |last| last + 1));
-
-        if let Some(other_line) = self.rival_line {
-            return Err(Problem::TwoHeaders { other_line }.at(header.line));
-        }
-        if let Some(line) = self.data_line
-            && self.key_line.is_some()
-        {
-            return Err(invalid(format!(
-                "line {line} looks like data, but is above the header on line {}. Move it, or \
-                 state the header row to skip it",
-                header.line
-            )));
+        while header.cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
+        if header.line == 0 {
+            header.cells = vec![String::new(); self.width];
         }
         let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
         if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
-            return Err(Problem::LargeHeader.at(header.line));
+            return Err(Problem::LargeHeader.at(best.line));
         }
-        Ok(header)
-    }
-}
+        if stated_line.is_some() {
+            return Ok(header);
+        }
 
-fn no_header(options: &Options) -> Error {
-    match options.layout.header_row {
-        Some(line) => invalid(format!("line {line} has no header")),
-        None => Problem::Empty.into(),
+        if best.known == 0 && best.has_figure {
+            return Err(Problem::NoHeader.at(self.rows[0].line));
+        }
+        let can_be_title = best.filled <= TITLE_CELLS_MAX && options.layout.lines.is_none();
+        let is_data = |row: &&Candidate| row.has_figure && row.filled == best.filled;
+        match self.rows[..self.best].iter().find(is_data) {
+            Some(row) if !can_be_title => {
+                let header_line = header.line;
+                Err(Problem::DataAboveHeader { header_line }.at(row.line))
+            }
+            Some(_) | None => Ok(header),
+        }
     }
 }
 
 impl Header {
-    /// Tries every separator on the start of a file, and returns the row that names the key.
-    ///
-    /// The separator that finds that name first is the right one. A wrong one ignores quotes, so it
-    /// could find a wider table that somebody has hidden in a cell.
+    /// Returns the header of a CSV file that starts with `sample`.
     pub(crate) fn of_text(sample: &str, options: &Options) -> Result<Self, Error> {
-        let candidates = SEPARATORS.into_iter().filter_map(|separator| {
-            let text = Text::new(sample.as_bytes(), Decoding::PLAIN);
-            Candidate::find(
-                &mut Splitter::new(text, separator),
-                Some(separator),
-                options,
-            )
-        });
-        let best = candidates.min_by_key(|candidate| {
-            (
-                candidate.key_line.unwrap_or(u64::MAX),
-                Reverse(candidate.width),
-            )
+        let starts = SEPARATORS.into_iter().map(|separator| {
+            let text = Text::new(sample.as_bytes(), Encoding::default());
+            Start::read(&mut Csv::new(text, separator), Some(separator), options)
         });
 
-        // An open quote in the first row hides all rows.
-        match best {
-            Some(candidate) => candidate.into_header(),
-            None if sample.contains('"') && options.layout.header_row.is_none() => {
-                Err(Problem::OpenQuote.at(1))
-            }
-            None => Err(no_header(options)),
-        }
+        // A single column fits every separator, and then the layout's or the usual one applies.
+        let usual = options.layout.separator.unwrap_or(',');
+        let best = starts.min_by_key(|start| {
+            let is_usual = start.width == 1 && start.separator.map(char::from) == Some(usual);
+            Reverse((start.rank(options), is_usual))
+        });
+        best.expect("there are separators").into_header(options)
     }
 
-    /// Returns the row of a workbook's sheet that names the key.
     pub(crate) fn of_sheet(rows: &mut impl Rows, options: &Options) -> Result<Self, Error> {
-        let candidate = Candidate::find(rows, None, options);
-        candidate.ok_or_else(|| no_header(options))?.into_header()
+        Start::read(rows, None, options).into_header(options)
     }
 
     /// Fails unless the headings are those of `columns`, in the same order.
@@ -248,52 +258,41 @@ impl Header {
         Ok(())
     }
 
-    /// Reads the next row, and skips the header, its underline, its repetitions and the rows above.
-    pub(crate) fn advance_below(&self, rows: &mut dyn Rows, row: &mut Row) -> Result<bool, Error> {
-        while rows.advance(row)? {
-            if let Some((first_line, last_line)) = row.misplaced_quotes
-                && row.line >= self.line
-            {
-                return Err(Problem::MisplacedQuote { last_line }.at(first_line));
-            }
-
-            let is_underline = row.line == self.line + 1 && is_dashes(row);
-            if row.line <= self.line || is_underline || self.is_repeated_in(row) {
-                continue;
-            }
-            if self.is_changed_in(row) {
-                let first_line = self.line;
-                return Err(Problem::ChangedHeader { first_line }.at(row.line));
-            }
-            return Ok(true);
+    /// Returns why `row`, which is not the header itself, has no data.
+    pub(crate) fn reason_to_skip(&self, row: &Row) -> Option<&'static str> {
+        if row.line < self.line {
+            return Some("as a title");
         }
-        Ok(false)
-    }
 
-    /// Returns whether `row` starts with the same headings in the same order.
-    fn is_repeated_in(&self, row: &Row) -> bool {
+        // Database clients print a row like `--,----` below the header.
+        let is_dashes = |cell: &str| cell.chars().all(|c| matches!(c, '-' | '+' | ' '));
+        if row.line == self.line + 1
+            && row.cells().all(is_dashes)
+            && row.cells().any(|cell| cell.contains("--"))
+        {
+            return Some("as an underline");
+        }
+
         let width = self.cells.len();
         let mut pairs = row.cells().zip(&self.cells);
-        width > 1
+        let is_repeated = width > 1
             && row.cell_count() >= width
-            && pairs.all(|(cell, heading)| is_same_heading(cell, heading))
+            && pairs.all(|(cell, heading)| is_same_heading(cell, heading));
+        is_repeated.then_some("as a repeated header")
     }
 
     /// Returns whether `row` is a header with moved, added or missing columns. It must have the
     /// first heading, because others such as `2026` can also be data.
-    fn is_changed_in(&self, row: &Row) -> bool {
-        let is_filled = |cell: &&str| !cell.trim().is_empty();
-        let Some(first) = self.cells.iter().map(String::as_str).find(is_filled) else {
-            return false;
-        };
-        if !row.cells().any(|cell| is_same_heading(cell, first)) {
+    pub(crate) fn is_changed_in(&self, row: &Row) -> bool {
+        let headings = self.cells.iter().filter(|cell| !cell.trim().is_empty());
+        let first = headings.clone().next();
+        if !first.is_some_and(|first| row.cells().any(|cell| is_same_heading(cell, first))) {
             return false;
         }
 
-        let headings = self.cells.iter().map(String::as_str).filter(is_filled);
-        let names: BTreeSet<String> = headings.map(field_name).collect();
-        let cells = Vec::from_iter(row.cells().filter(is_filled).map(field_name));
-        let shared: BTreeSet<&String> = cells.iter().filter(|cell| names.contains(*cell)).collect();
+        let names = BTreeSet::from_iter(headings.map(|heading| field_name(heading)));
+        let cells = Vec::from_iter(row.filled().map(field_name));
+        let shared = BTreeSet::from_iter(cells.iter().filter(|cell| names.contains(*cell)));
         shared.len() > 1 && shared.len() >= SHARED_HEADINGS_MIN.min(names.len()).min(cells.len())
     }
 
@@ -322,21 +321,15 @@ impl Header {
     /// the layout describes, which are `numbered`.
     pub(crate) fn check_width(&self, row: &Row, numbered: &[usize]) -> Result<(), Problem> {
         let is_named = |index| {
-            self.cells
-                .get(index)
-                .is_some_and(|heading: &String| !heading.trim().is_empty())
+            let heading: Option<&String> = self.cells.get(index);
+            heading.is_some_and(|heading| !heading.trim().is_empty()) || numbered.contains(&index)
         };
 
         for (index, cell) in row.cells().enumerate() {
-            if !is_named(index) && !cell.trim().is_empty() && !numbered.contains(&index) {
+            if !is_named(index) && !cell.trim().is_empty() {
                 let number = index + 1;
                 let cell = cell.to_owned();
-                let is_in_workbook = self.separator.is_none();
-                return Err(Problem::UnnamedColumn {
-                    number,
-                    cell,
-                    is_in_workbook,
-                });
+                return Err(Problem::UnnamedColumn { number, cell });
             }
         }
 

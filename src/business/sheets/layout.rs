@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Each dot or brace can open a table of TOML, which takes about 1 KiB of memory.
 const TABLES_MAX: usize = 8192;
 
-/// How the rows of a table become records. `docs/use/export.md` describes its file.
+/// How the rows of a table become records. `docs/use/import.md` describes its file.
 #[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -27,10 +27,10 @@ pub struct Layout {
     pub encoding: Option<Encoding>,
     /// The sign between the cells of the CSV file from which the columns were proposed.
     pub(crate) separator: Option<char>,
-    /// The line that has the headings. Everything above it is skipped.
+    /// The line that has the headings. Everything above it is skipped. It is 0 if there are none.
     pub header_row: Option<u64>,
     pub(crate) locale: Option<Locale>,
-    /// The offset of the times that have none.
+    /// The time zone or the offset of the times that have none.
     pub utc_offset: Option<Zone>,
     /// The field whose lines the rows are, if the whole table is one record.
     pub lines: Option<String>,
@@ -39,7 +39,10 @@ pub struct Layout {
     pub(crate) key_columns: Vec<usize>,
     /// The patterns of the rows to leave out.
     pub(crate) skip: Vec<Vec<String>>,
-    /// Whether the other rows that look like totals are imported instead of refused.
+    /// The lines to leave out. They belong to one file, so they are not saved for the next.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skip_lines: Vec<u64>,
+    /// Whether the other rows that may be subtotals are imported instead of refused.
     #[serde(skip_serializing_if = "Not::not")]
     pub keep_totals: bool,
     /// The values of the fields that have no column, written like cells.
@@ -59,7 +62,7 @@ pub(crate) struct ColumnLayout {
     /// The default is the type in the rulebook, or else text.
     #[serde(rename = "type")]
     pub(crate) kind: Option<Kind>,
-    /// Whether only the plain forms of the type are read, because nobody has confirmed it.
+    /// Whether the type comes from a file, so that it confirms no cell that looks like a mistake.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) plain: bool,
     /// These two override the locale. If neither decides, a cell must have only one reading.

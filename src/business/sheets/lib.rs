@@ -2,14 +2,14 @@
 //!
 //! A [`Reader`] turns each row of a workbook, a CSV file or JSON Lines into a key and a JSON value,
 //! and a [`Writer`] writes CSV that a spreadsheet never evaluates. A [`Spool`] and a [`Sorter`]
-//! hold the entries of an import in temporary files while they are checked. `docs/use/export.md` is
-//! the guide.
+//! hold the entries of an import in temporary files while they are checked. `docs/use/import.md` and
+//! `docs/use/export.md` are the guides.
 //!
 //! A [`Preview`] proposes a [`Layout`] for a table, and the reader reads only by that layout.
 //!
 //! Invariants:
-//! - A value depends only on its cell, the layout and the rulebook. Tested by
-//!   `a_damaged_cell_is_refused_or_changes_no_other_value`.
+//! - Every row gives an entry or an error, or is counted as skipped. Tested by
+//!   `every_row_is_read_refused_or_skipped`.
 //! - A cell that could mean two things is an error, because a write to the ledger is permanent.
 //!   Tested by `a_mistake_is_reported_with_its_line_and_a_next_step`.
 //! - The rows of a text file are not collected in memory. Only the sorter's buffers grow with their
@@ -25,8 +25,11 @@ mod conventions;
 mod corrections;
 mod date;
 mod declared;
+mod delimited;
 mod error;
+mod evidence;
 mod export;
+mod findings;
 mod header;
 mod json;
 mod layout;
@@ -37,15 +40,13 @@ mod notation;
 mod number;
 mod options;
 mod preview;
-mod propose;
 mod reader;
 mod record;
 mod row;
 mod skip;
 mod sorter;
-mod splitter;
 mod spool;
-mod survey;
+mod table;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -69,7 +70,9 @@ pub use self::notation::{Notation, Word};
 pub use self::options::{Options, Totals};
 pub use self::preview::Preview;
 pub use self::reader::{Entry, Reader};
+pub use self::skip::Skipped;
 pub use self::sorter::{Sorted, Sorter};
 pub use self::spool::{Spool, Spooled};
 pub use self::text::Encoding;
 pub use self::time::Zone;
+pub use self::workbook::{Fault, unpack_if_child};

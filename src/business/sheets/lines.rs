@@ -1,6 +1,6 @@
 //! Reads JSON Lines, which keep their own names and types.
 
-use std::io::{BufReader, Read};
+use std::io::{BufRead, BufReader, Read};
 
 use serde_json::value::RawValue;
 
@@ -11,7 +11,7 @@ use crate::number;
 use crate::options::Options;
 use crate::reader::{Entry, Outcome, joined_name};
 use crate::row::field_name;
-use crate::text::{MARK, Text, read_line};
+use crate::text::{MARK, Text};
 
 /// Returns whether a file that starts with `sample` has JSON Lines.
 ///
@@ -59,9 +59,10 @@ impl<R: Read> Lines<R> {
             row.clear();
             self.line += 1;
             self.text.get_mut().begin_row();
-            let length = read_line(&mut self.text, &mut row).map_err(|error| Error {
-                line: Some(self.line),
-                ..error.into()
+            let length = self.text.read_line(&mut row).map_err(|error| {
+                let mut error = Error::from(error);
+                error.line.get_or_insert(self.line);
+                error
             })?;
             if length == 0 {
                 return Ok(None);
@@ -70,19 +71,12 @@ impl<R: Read> Lines<R> {
                 row.remove(0);
             }
         }
-
-        let decoding = self.text.get_ref().decoding;
-        for part in row.split('"') {
-            decoding
-                .check(part)
-                .map_err(|problem| problem.at(self.line))?;
-        }
         Ok(Some(row))
     }
 
     /// Fails if no row has one of the fields to omit or rename, because a mistyped name would
-    /// publish a field for good.
-    pub(crate) fn check_names(mut self, options: &Options) -> Result<(), Error> {
+    /// publish a field for good. Returns the text, as far as it has been read.
+    pub(crate) fn check_names(mut self, options: &Options) -> Result<Text<R>, Error> {
         let renamed = options.renamed.iter().map(|(name, _)| name);
         let mut missing = Vec::from_iter(renamed.chain(&options.omitted));
         while let Some(name) = missing.first() {
@@ -94,7 +88,7 @@ impl<R: Read> Lines<R> {
                 missing.retain(|name| find(&object, name).is_none());
             }
         }
-        Ok(())
+        Ok(self.text.into_inner())
     }
 
     pub(crate) fn next_entry(&mut self, options: &Options) -> Result<Option<Outcome>, Error> {

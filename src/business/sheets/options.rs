@@ -3,7 +3,7 @@
 use consortium_rulebook::Rulebook;
 
 use crate::layout::invalid;
-use crate::{Encoding, Error, Kind, Layout, Zone};
+use crate::{Error, Kind, Layout, Zone};
 
 /// Separates the parts of a key that is built from several columns.
 pub(crate) const KEY_JOINT: &str = "/";
@@ -30,12 +30,14 @@ pub struct Options {
     pub layout: Layout,
     /// The lines of some rows, whose patterns the layout should skip.
     pub skip_like: Vec<u64>,
-    /// The offset of the times that have none, unless the layout states it. The default is UTC.
+    /// The zone of the times that have no offset, unless the layout states it.
     pub utc_offset: Option<Zone>,
-    /// What to do with rows of totals, in place of the layout's `keep_totals`.
+    /// What to do with subtotals, in place of the layout's `keep_totals`.
     pub totals: Option<Totals>,
-    /// The encoding of this file, in place of the layout's.
-    pub encoding: Option<Encoding>,
+    /// The memory of the child process that unpacks a workbook. The program's `main` must then
+    /// call [`unpack_if_child`](crate::unpack_if_child). With `None`, which is for tests, this
+    /// process unpacks it.
+    pub workbook_mib_max: Option<u64>,
     /// Whether a row may lack required fields, as in an update. The caller must then check each
     /// record against the fields of its space.
     pub allows_partial_rows: bool,
@@ -43,12 +45,12 @@ pub struct Options {
     pub has_no_flags: bool,
 }
 
-/// What to do with a row that looks like the total of other rows.
+/// What to do with a row that may be a subtotal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Totals {
     /// Report it as a mistake.
     Stop,
-    /// Leave it out.
+    /// Leave it out if it clearly is one, and otherwise report it.
     Skip,
     /// Import it like any other row.
     Keep,
@@ -59,7 +61,8 @@ impl Options {
     pub(crate) fn refuse_layout(&self) -> Result<(), Error> {
         let layout = &self.layout;
         let has_fields = !layout.columns.is_empty() || !layout.constants.is_empty();
-        let skips_rows = !layout.skip.is_empty() || !self.skip_like.is_empty();
+        let skips_rows =
+            !layout.skip.is_empty() || !layout.skip_lines.is_empty() || !self.skip_like.is_empty();
         if has_fields || skips_rows || layout.lines.is_some() {
             return Err(invalid(
                 "an export or JSON Lines has its own fields and rows",

@@ -2,14 +2,14 @@
 
 use std::io::{Read, Seek};
 
+use crate::delimited::Csv;
 use crate::error::{Error, Problem};
 use crate::export::Export;
+use crate::findings::Findings;
 use crate::header::Header;
 use crate::lines::{self, Lines};
-use crate::propose::Findings;
-use crate::row::Rows;
-use crate::splitter::Splitter;
-use crate::text::{Decoding, Text};
+use crate::table::{Source, Table};
+use crate::text::Text;
 use crate::workbook::{self, Sheet};
 use crate::{Layout, Options, corrections, declared};
 
@@ -22,38 +22,8 @@ pub struct Preview<R> {
 
 pub(crate) enum Content<R> {
     Lines(Box<Lines<R>>),
-    Export(Source<R>, Header, Export),
-    Table(Source<R>, Header, Findings),
-}
-
-/// Rows that can be read several times.
-pub(crate) enum Source<R> {
-    Csv {
-        input: R,
-        decoding: Decoding,
-        separator: u8,
-    },
-    Workbook(Sheet),
-}
-
-impl<R: Read + Seek> Source<R> {
-    fn survey(&mut self, header: &Header, options: &Options) -> Result<Findings, Error> {
-        let rows: &mut dyn Rows = match self {
-            Self::Csv {
-                input,
-                decoding,
-                separator,
-            } => {
-                input.rewind()?;
-                &mut Splitter::new(Text::new(input, *decoding), *separator)
-            }
-            Self::Workbook(sheet) => {
-                sheet.rewind()?;
-                sheet
-            }
-        };
-        Findings::of(rows, header, options)
-    }
+    Export(Table<R>, Box<Export>),
+    Table(Table<R>, Findings),
 }
 
 impl<R: Read + Seek> Preview<R> {
@@ -63,10 +33,7 @@ impl<R: Read + Seek> Preview<R> {
     ///
     /// Fails if the file cannot be read, or lacks a column that `options` name.
     pub fn of(input: R, mut options: Options) -> Result<Self, Error> {
-        options.layout.encoding = options.encoding.or(options.layout.encoding);
-        if let Some(offset) = options.layout.utc_offset.clone() {
-            options.utc_offset = Some(offset);
-        }
+        options.utc_offset = options.layout.utc_offset.clone().or(options.utc_offset);
 
         let mut notes = Vec::from_iter(declared::note(&options));
         let content = Content::of(input, &mut options, &mut notes)?;
@@ -100,74 +67,51 @@ impl<R: Read + Seek> Preview<R> {
     }
 
     /// Returns one cell of each of the layout's columns.
-    pub fn examples(&self) -> &[String] {
-        match &self.content {
-            Content::Table(_, _, findings) => &findings.examples,
-            Content::Lines(_) | Content::Export(..) => &[],
-        }
+    pub fn examples(&self) -> Vec<String> {
+        let Content::Table(_, findings) = &self.content else {
+            return Vec::new();
+        };
+        let columns = findings.evidence.iter();
+        columns.map(|column| column.example.clone()).collect()
     }
 }
 
 impl<R: Read + Seek> Content<R> {
     fn of(mut input: R, options: &mut Options, notes: &mut Vec<String>) -> Result<Self, Error> {
         if workbook::recognise(&mut input)? {
-            let mut sheet = workbook::read(input, options.layout.sheet.as_deref(), notes)?;
+            let mut sheet = Sheet::of(input, options, notes)?;
             let header = Header::of_sheet(&mut sheet, options)?;
-            return Self::of_rows(Source::Workbook(sheet), header, options, notes);
+            let source = Source::Sheet(sheet.rewound()?);
+            return Self::of_table(Table { source, header }, options);
         }
         if options.layout.sheet.is_some() {
             return Err(Problem::NoWorkbook.into());
         }
 
-        let (decoding, sample) = Decoding::find(&mut input, options, notes)?;
+        let (text, sample) = Text::open(input, options.layout.encoding.unwrap_or_default())?;
         if lines::recognise(&sample)? {
             options.refuse_layout()?;
-            input.rewind()?;
-            Lines::new(Text::new(&mut input, decoding)).check_names(options)?;
-            input.rewind()?;
-            return Ok(Self::Lines(Box::new(Lines::new(Text::new(
-                input, decoding,
-            )))));
+            let text = Lines::new(text).check_names(options)?;
+            return Ok(Self::Lines(Box::new(Lines::new(text.rewound()?))));
         }
 
         let header = Header::of_text(&sample, options)?;
         let separator = header.separator.expect("text has a separator");
-        let source = Source::Csv {
-            input,
-            decoding,
-            separator,
-        };
-        Self::of_rows(source, header, options, notes)
+        let source = Source::Csv(Box::new(Csv::new(text, separator)));
+        Self::of_table(Table { source, header }, options)
     }
 
-    fn of_rows(
-        mut source: Source<R>,
-        header: Header,
-        options: &mut Options,
-        notes: &mut Vec<String>,
-    ) -> Result<Self, Error> {
-        if header.skipped > 0 {
-            let line = header.line;
-            notes.push(format!(
-                "the header is on line {line}, so the text above it is skipped"
-            ));
-        }
-        if let Some(export) = Export::recognise(&header, options)? {
-            return Ok(Self::Export(source, header, export));
+    fn of_table(mut table: Table<R>, options: &mut Options) -> Result<Self, Error> {
+        if let Some(export) = Export::recognise(&table.header, options)? {
+            if let Source::Csv(rows) = &mut table.source {
+                rows.is_exact = true;
+            }
+            return Ok(Self::Export(table, Box::new(export)));
         }
 
-        let is_new = options.layout.columns.is_empty();
-        options.layout = corrections::apply(&header, options)?;
-        let mut findings = source.survey(&header, options)?;
-
-        // A new pattern can also match rows that have already been surveyed.
-        if !findings.patterns.is_empty() {
-            options.layout.skip.extend(findings.patterns);
-            findings = source.survey(&header, options)?;
-        }
-        if is_new {
-            findings.propose(&header, options, notes);
-        }
-        Ok(Self::Table(source, header, findings))
+        let is_new_layout = options.layout.columns.is_empty();
+        options.layout = corrections::apply(&table.header, options)?;
+        let (findings, table) = Findings::of(table, is_new_layout, options)?;
+        Ok(Self::Table(table, findings))
     }
 }

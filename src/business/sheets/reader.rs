@@ -2,21 +2,20 @@
 
 use std::io::{Read, Seek};
 
+use crate::column::Kind;
 use crate::columns::{self, Columns};
 use crate::declared;
 use crate::error::{Error, Problem};
 use crate::export::{Edit, Export, FIELD};
+use crate::findings::Findings;
 use crate::header::Header;
 use crate::lines::Lines;
-use crate::options::{KEY_JOINT, Options, Totals};
-use crate::preview::{Content, Preview, Source};
-use crate::propose::Findings;
+use crate::options::{KEY_JOINT, Options};
+use crate::preview::{Content, Preview};
 use crate::record::{self, Record};
-use crate::row::{Row, Rows};
-use crate::skip::Patterns;
-use crate::splitter::Splitter;
-use crate::text::Text;
-use crate::workbook::Sheet;
+use crate::row::Row;
+use crate::skip::Skipped;
+use crate::table::Table;
 
 /// One row as a key and a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +36,7 @@ pub struct Entry {
     pub exported_version: Option<u64>,
     /// The private fields that `value` lacks because they were hidden when it was exported.
     pub hidden_fields: Vec<String>,
-    /// What was edited, if the row comes from the desk's workbook. Nothing else may then change.
+    /// The edited cells, if the row comes from the desk's workbook.
     pub edit: Option<Edit>,
 }
 
@@ -48,34 +47,22 @@ pub struct Reader<R> {
     format: Option<Format<R>>,
     options: Options,
     notes: Vec<String>,
-}
-
-enum Format<R> {
-    Csv(Box<Splitter<R>>, Table),
-    Workbook(Sheet, Table),
-    Lines(Box<Lines<R>>),
-}
-
-/// The meaning of the rows of a CSV file or a sheet.
-struct Table {
-    header: Header,
-    shape: Shape,
+    skipped: Skipped,
     /// The current row, which is kept for its buffers.
     row: Row,
 }
 
-enum Shape {
-    Ordinary(Box<Ordinary>),
-    Export(Export),
+enum Format<R> {
+    Lines(Box<Lines<R>>),
+    Export(Table<R>, Box<Export>),
+    Ordinary(Table<R>, Box<Ordinary>),
 }
 
 /// A table that is read by a layout.
 struct Ordinary {
     columns: Columns,
     constants: Vec<u8>,
-    skipped: Patterns,
-    /// The lines that are refused as totals, in ascending order.
-    total_lines: Vec<u64>,
+    findings: Findings,
     /// The record of which the rows are lines. It is dropped if one of them is refused.
     record: Option<Record>,
 }
@@ -104,43 +91,22 @@ impl<R: Read + Seek> Reader<R> {
             options,
             mut notes,
         } = preview;
-        let is_typed = options.typed_space().is_some();
         let format = match content {
             Content::Lines(lines) => Format::Lines(lines),
-            Content::Export(source, header, export) => {
-                Self::format(source, header, Shape::Export(export))?
-            }
-            Content::Table(source, header, findings) => {
-                let table = Ordinary::new(&header, findings, &options, &mut notes);
-                let table = table.map_err(|error| Error { is_typed, ..error })?;
-                Self::format(source, header, Shape::Ordinary(Box::new(table)))?
+            Content::Export(table, export) => Format::Export(table, export),
+            Content::Table(table, findings) => {
+                let ordinary = Ordinary::new(&table.header, findings, &options)?;
+                notes.extend(ordinary.note_on_times(&options));
+                Format::Ordinary(table, Box::new(ordinary))
             }
         };
         Ok(Self {
             format: Some(format),
             options,
             notes,
+            skipped: Skipped::default(),
+            row: Row::default(),
         })
-    }
-
-    fn format(source: Source<R>, header: Header, shape: Shape) -> Result<Format<R>, Error> {
-        let row = Row::default();
-        let table = Table { header, shape, row };
-        match source {
-            Source::Csv {
-                mut input,
-                decoding,
-                separator,
-            } => {
-                input.rewind()?;
-                let rows = Splitter::new(Text::new(input, decoding), separator);
-                Ok(Format::Csv(Box::new(rows), table))
-            }
-            Source::Workbook(mut sheet) => {
-                sheet.rewind()?;
-                Ok(Format::Workbook(sheet, table))
-            }
-        }
     }
 
     /// Returns every name by which the columns that give the keys are known, both before and after
@@ -154,14 +120,12 @@ impl<R: Read + Seek> Reader<R> {
         }
 
         match &self.format {
-            Some(Format::Csv(_, table) | Format::Workbook(_, table)) => match &table.shape {
-                Shape::Ordinary(table) => names.extend(table.columns.key_names()),
-                Shape::Export(_) => {
-                    for name in &mut names {
-                        *name = name.strip_prefix(FIELD).unwrap_or(name);
-                    }
+            Some(Format::Ordinary(_, ordinary)) => names.extend(ordinary.columns.key_names()),
+            Some(Format::Export(..)) => {
+                for name in &mut names {
+                    *name = name.strip_prefix(FIELD).unwrap_or(name);
                 }
-            },
+            }
             Some(Format::Lines(_)) if options.template().is_none() => {
                 names.push(&options.key_column);
             }
@@ -182,83 +146,103 @@ impl<R: Read + Seek> Reader<R> {
     pub fn notes(&self) -> &[String] {
         &self.notes
     }
+
+    /// Returns the rows that have been skipped so far.
+    pub fn skipped(&self) -> &Skipped {
+        &self.skipped
+    }
+}
+
+impl<R: Read> Reader<R> {
+    fn next_entry(&mut self) -> Result<Option<Outcome>, Error> {
+        let Self {
+            format,
+            options,
+            skipped,
+            row,
+            ..
+        } = self;
+        match format {
+            None => Ok(None),
+            Some(Format::Lines(lines)) => lines.next_entry(options),
+            Some(Format::Export(table, export)) => {
+                while table.advance(row, skipped)? {
+                    if let Err(problem) = table.header.check_width(row, &[]) {
+                        return Ok(Some(Err(problem.at(row.line))));
+                    }
+                    match export.entry(row, options).transpose() {
+                        Some(outcome) => return Ok(Some(outcome)),
+                        None => skipped.add(row, "because its record no longer exists"),
+                    }
+                }
+                Ok(None)
+            }
+            Some(Format::Ordinary(table, ordinary)) => {
+                while table.advance(row, skipped)? {
+                    let entry = ordinary.entry(row, &table.header, options, skipped);
+                    if let Some(outcome) = entry.inspect_err(|_| ordinary.record = None).transpose()
+                    {
+                        return Ok(Some(outcome));
+                    }
+                }
+                let record = ordinary.record.take();
+                Ok(record.map(|record| record.finish(ordinary.constants.clone(), options)))
+            }
+        }
+    }
 }
 
 impl<R: Read> Iterator for Reader<R> {
     type Item = Outcome;
 
     fn next(&mut self) -> Option<Outcome> {
-        let next = match self.format.as_mut()? {
-            Format::Csv(rows, table) => table.next_entry(rows.as_mut(), &self.options),
-            Format::Workbook(sheet, table) => table.next_entry(sheet, &self.options),
-            Format::Lines(lines) => lines.next_entry(&self.options),
-        };
-
+        let next = self.next_entry();
         if !matches!(next, Ok(Some(_))) {
             self.format = None;
         }
+
         let outcome = next.unwrap_or_else(|error| Some(Err(error)))?;
         let outcome = outcome.and_then(|entry| declared::checked(entry, &self.options));
         Some(outcome.map_err(|mut error| {
-            error.is_typed = self.options.typed_space().is_some();
-            if let Some(Format::Csv(_, table) | Format::Workbook(_, table)) = &self.format
-                && let Shape::Ordinary(table) = &table.shape
+            if let Some(Format::Ordinary(_, ordinary)) = &self.format
                 && let Some(name) = error.problem.column()
             {
-                error.column = table.columns.index_of(name);
+                error.column = ordinary.columns.index_of(name);
             }
             error
         }))
     }
 }
 
-impl Table {
-    fn next_entry(
-        &mut self,
-        rows: &mut impl Rows,
-        options: &Options,
-    ) -> Result<Option<Outcome>, Error> {
-        let Self { header, shape, row } = self;
-        while header.advance_below(rows, row)? {
-            let entry = match shape {
-                Shape::Export(export) => exported_entry(export, row, header, options),
-                Shape::Ordinary(table) => table
-                    .entry(row, header, options)
-                    .inspect_err(|_| table.record = None),
-            };
-            if let Some(outcome) = entry.transpose() {
-                return Ok(Some(outcome));
-            }
-        }
-
-        if let Shape::Ordinary(table) = shape
-            && let Some(record) = table.record.take()
-        {
-            return Ok(Some(record.finish(table.constants.clone(), options)));
-        }
-        Ok(None)
-    }
-}
-
 impl Ordinary {
-    fn new(
-        header: &Header,
-        findings: Findings,
-        options: &Options,
-        notes: &mut Vec<String>,
-    ) -> Result<Self, Error> {
+    fn new(header: &Header, findings: Findings, options: &Options) -> Result<Self, Error> {
         let columns = Columns::new(options);
         columns.check(header, options)?;
-        findings.check_keys(&columns)?;
-        findings.describe(&columns, options, notes);
+        findings.check(&columns)?;
 
         Ok(Self {
             constants: columns::constants(options)?,
-            skipped: Patterns::new(&options.layout.skip)?,
-            total_lines: findings.total_lines,
+            findings,
             record: options.layout.lines.is_some().then(Record::default),
             columns,
         })
+    }
+
+    fn note_on_times(&self, options: &Options) -> Option<String> {
+        let mut columns = self.columns.all.iter().zip(&self.findings.evidence);
+        let assumes_utc = columns.any(|(column, evidence)| {
+            column.is_field() && column.kind == Kind::Date && evidence.assumes_utc
+        });
+        if !assumes_utc || options.utc_offset.is_some() {
+            return None;
+        }
+
+        let advice = if options.has_no_flags {
+            ""
+        } else {
+            ". If they are local times, add --utc-offset"
+        };
+        Some(format!("times are read as UTC{advice}"))
     }
 
     /// Converts `row`, unless it is skipped or becomes a line.
@@ -267,17 +251,13 @@ impl Ordinary {
         row: &Row,
         header: &Header,
         options: &Options,
+        skipped: &mut Skipped,
     ) -> Result<Option<Entry>, Error> {
         let columns = &self.columns;
         let at_row = |problem: Problem| problem.at(row.line);
-        if self.skipped.matches(row) {
+        if let Some(reason) = self.findings.reason_to_skip(row, options).map_err(at_row)? {
+            skipped.add(row, reason);
             return Ok(None);
-        }
-        if self.total_lines.binary_search(&row.line).is_ok() {
-            if options.totals == Some(Totals::Skip) {
-                return Err(at_row(Problem::DoubtfulTotals));
-            }
-            return Err(at_row(Problem::Totals));
         }
         header.check_width(row, &columns.numbered).map_err(at_row)?;
 
@@ -295,19 +275,6 @@ impl Ordinary {
         entry.written_key = columns.written_key(row, &entry.key, &options.prefix);
         Ok(Some(entry))
     }
-}
-
-/// Converts a `row` of an export, unless its value no longer exists.
-fn exported_entry(
-    export: &Export,
-    row: &Row,
-    header: &Header,
-    options: &Options,
-) -> Result<Option<Entry>, Error> {
-    header
-        .check_width(row, &[])
-        .map_err(|problem| problem.at(row.line))?;
-    export.entry(row, options)
 }
 
 /// Joins the `parts` of a key, each of which follows the name of its column.

@@ -2,21 +2,18 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
 
+use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
 use crate::error::{Error, Problem};
-use crate::spool::{read_number, read_part, write_part};
 
 /// What the file says about a cell besides its text.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Origin {
     /// Only the text can show its type.
     #[default]
     Bare,
-    /// Like `Bare`, but it was in quotes.
-    Quoted,
     /// The workbook stores it as text, or CSV has it in the form `="007"`.
     Text,
     /// A number of a workbook, written with a decimal point.
@@ -33,28 +30,13 @@ pub(crate) enum Origin {
     Uncalculated,
     /// Like `MergedNumber`, but the workbook stores it as text.
     MergedText,
-    /// A number that the function `SUBTOTAL` gives.
+    /// A number that the function `SUM` or `SUBTOTAL` gives.
     Subtotal,
     /// The result 0 of a formula that may never have been calculated.
     DoubtfulZero,
 }
 
 impl Origin {
-    const ALL: [Self; 12] = [
-        Self::Bare,
-        Self::Quoted,
-        Self::Text,
-        Self::Number,
-        Self::LongNumber,
-        Self::MergedNumber,
-        Self::Date,
-        Self::Failed,
-        Self::Uncalculated,
-        Self::MergedText,
-        Self::Subtotal,
-        Self::DoubtfulZero,
-    ];
-
     pub(crate) fn is_number(self) -> bool {
         matches!(
             self,
@@ -72,7 +54,7 @@ impl Origin {
 }
 
 /// The text shown beside a number: a currency, a unit, any other word, or the opposite sign.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Label {
     /// The number with its label, as the type `text` stores it.
     pub(crate) text: String,
@@ -80,17 +62,6 @@ pub(crate) struct Label {
     pub(crate) unit: String,
     /// Whether a plain number can mean the same, as it can beside a currency but not beside `Cr`.
     pub(crate) is_optional: bool,
-}
-
-impl Label {
-    /// Returns a label that only keeps the zeros with which a plain number is shown.
-    pub(crate) fn without_unit(text: String) -> Self {
-        Self {
-            text,
-            unit: String::new(),
-            is_optional: true,
-        }
-    }
 }
 
 /// A source of rows.
@@ -110,12 +81,10 @@ pub(crate) trait Rows {
 }
 
 /// The cells of one row.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Row {
     /// The line on which the row starts, or its number in a sheet.
     pub(crate) line: u64,
-    /// The lines of the first pair of quotes that does not enclose a whole cell.
-    pub(crate) misplaced_quotes: Option<(u64, u64)>,
     /// The labels with which a workbook shows numbers, by the index of the cell.
     pub(crate) labels: BTreeMap<usize, Label>,
     /// The text of all cells, without separators.
@@ -127,34 +96,14 @@ pub(crate) struct Row {
 impl Row {
     pub(crate) fn begin(&mut self, line: u64) {
         self.line = line;
-        self.misplaced_quotes = None;
         self.labels.clear();
         self.text.clear();
         self.cells.clear();
     }
 
-    /// Adds text to the cell that [`Row::end_cell`] will complete.
-    pub(crate) fn push(&mut self, text: &str) {
-        self.text.push_str(text);
-    }
-
-    pub(crate) fn end_cell(&mut self, origin: Origin) {
+    pub(crate) fn push(&mut self, cell: &str, origin: Origin) {
+        self.text.push_str(cell);
         self.cells.push((self.text.len(), origin));
-    }
-
-    /// Like [`Row::end_cell`], but reads `="007"` as the text `007`. Programs write this formula
-    /// so that a spreadsheet keeps the zeros.
-    pub(crate) fn end_csv_cell(&mut self, origin: Origin) {
-        let start = self.cells.last().map_or(0, |(end, _)| *end);
-        if let Some(rest) = self.text[start..].trim().strip_prefix("=\"")
-            && let Some(inside) = rest.strip_suffix('"')
-            && !inside.replace("\"\"", "").contains('"')
-        {
-            let text = inside.replace("\"\"", "\"");
-            self.text.replace_range(start.., &text);
-            return self.end_cell(Origin::Text);
-        }
-        self.end_cell(origin);
     }
 
     pub(crate) fn cell_count(&self) -> usize {
@@ -178,6 +127,11 @@ impl Row {
         (0..self.cell_count()).map(|index| self.cell(index))
     }
 
+    /// Returns the cells that have more than spaces.
+    pub(crate) fn filled(&self) -> impl Iterator<Item = &str> {
+        self.cells().map(str::trim).filter(|cell| !cell.is_empty())
+    }
+
     /// Fails if the cell at `index` is a formula without a value.
     pub(crate) fn check_formula(&self, index: usize, column: &str) -> Result<(), Problem> {
         let origin = self.origin(index);
@@ -189,48 +143,6 @@ impl Row {
         if origin == Origin::Uncalculated {
             let column = column.to_owned();
             return Err(Problem::Uncalculated { column });
-        }
-        Ok(())
-    }
-
-    /// Writes the row to a temporary file, and returns the number of bytes.
-    pub(crate) fn save(&self, output: &mut impl Write) -> io::Result<usize> {
-        let mut cells = Vec::new();
-        for (end, origin) in &self.cells {
-            cells.extend((*end as u32).to_le_bytes());
-            cells.push(*origin as u8);
-        }
-
-        output.write_all(&self.line.to_le_bytes())?;
-        write_part(self.text.as_bytes(), output)?;
-        write_part(&cells, output)?;
-
-        let labels = self.labels.iter();
-        let labels =
-            labels.map(|(index, label)| (index, &label.text, &label.unit, label.is_optional));
-        let labels = serde_json::to_vec(&Vec::from_iter(labels))?;
-        write_part(&labels, output)?;
-        Ok(4 * size_of::<u64>() + self.text.len() + cells.len() + labels.len())
-    }
-
-    /// Reads what [`Row::save`] has written.
-    pub(crate) fn load(&mut self, input: &mut impl Read) -> io::Result<()> {
-        self.begin(read_number(input)?);
-        self.text = String::from_utf8(read_part(input)?).map_err(io::Error::other)?;
-        for [end @ .., origin] in read_part(input)?.as_chunks::<5>().0 {
-            let end = u32::from_le_bytes(*end) as usize;
-            self.cells.push((end, Origin::ALL[usize::from(*origin)]));
-        }
-
-        let labels: Vec<(usize, String, String, bool)> =
-            serde_json::from_slice(&read_part(input)?)?;
-        for (index, text, unit, is_optional) in labels {
-            let label = Label {
-                text,
-                unit,
-                is_optional,
-            };
-            self.labels.insert(index, label);
         }
         Ok(())
     }

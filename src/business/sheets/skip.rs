@@ -1,4 +1,4 @@
-//! Matches rows against the patterns that a layout skips.
+//! Matches rows against the patterns that a layout skips, and accounts for every skipped row.
 //!
 //! A pattern describes every cell of a row, so that it still fits when next month's total is on
 //! another line, and so that a record with one wrong cell is refused instead of skipped.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::amount::is_amount;
 use crate::column::{Column, Kind};
-use crate::error::Error;
+use crate::error::{Error, shown};
 use crate::layout::invalid;
 use crate::row::{Origin, Row, field_name};
 
@@ -15,6 +15,28 @@ use crate::row::{Origin, Row, field_name};
 const ANY: &str = "*";
 /// Each arrangement of [`ANY`] costs one lookup for every row.
 const ARRANGEMENTS_MAX: usize = 256;
+/// Bounds the memory for the notes. Further skipped rows are only counted.
+const NAMED_ROWS_MAX: usize = 10_000;
+
+/// The rows of a file that give no entry, apart from its header and its empty rows.
+#[derive(Clone, Debug, Default)]
+pub struct Skipped {
+    /// How many there are.
+    pub count: u64,
+    /// The line and the text of each, and why it is skipped.
+    pub notes: Vec<String>,
+}
+
+impl Skipped {
+    pub(crate) fn add(&mut self, row: &Row, reason: &str) {
+        self.count += 1;
+        if self.notes.len() < NAMED_ROWS_MAX {
+            let text = shown(&Vec::from_iter(row.filled()).join(" | "));
+            let note = format!("line {} is skipped {reason}: {text}", row.line);
+            self.notes.push(note);
+        }
+    }
+}
 
 /// The patterns, grouped by which of their cells are [`ANY`].
 pub(crate) struct Patterns(BTreeMap<Vec<bool>, BTreeSet<Vec<String>>>);

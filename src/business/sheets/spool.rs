@@ -76,7 +76,7 @@ impl Spool {
         let untyped_value = entry.untyped_value.as_deref().unwrap_or_default();
         write_part(untyped_value, &mut self.file)?;
         write_part(entry.hidden_fields.join(" ").as_bytes(), &mut self.file)?;
-        write_part(&edit_of(entry), &mut self.file)?;
+        write_part(&edit_bytes(entry), &mut self.file)?;
 
         let offset = self.bytes;
         self.bytes += size_of_record(entry);
@@ -122,15 +122,15 @@ impl Spool {
     }
 }
 
-fn edit_of(entry: &Entry) -> Vec<u8> {
-    serde_json::to_vec(&entry.edit).expect("an edit must have a JSON form")
+fn edit_bytes(entry: &Entry) -> Vec<u8> {
+    serde_json::to_vec(&entry.edit).expect("an edit has only strings as keys")
 }
 
 fn size_of_record(entry: &Entry) -> u64 {
     let untyped_bytes = entry.untyped_value.as_ref().map_or(0, Vec::len);
     let hidden_bytes = entry.hidden_fields.join(" ").len();
     let parts_bytes = entry.key.len() + entry.value.len() + untyped_bytes + hidden_bytes;
-    (8 * size_of::<u64>() + parts_bytes + edit_of(entry).len()) as u64
+    (8 * size_of::<u64>() + parts_bytes + edit_bytes(entry).len()) as u64
 }
 
 fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {

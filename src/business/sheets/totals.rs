@@ -1,34 +1,45 @@
-//! Notices rows of totals and subtotals, which must not become entries.
+//! Notices the rows that may be subtotals, which must not become records.
 //!
-//! A word such as "Total" is not enough, because it can be a company's name. A number that equals
-//! the sum of those above is not enough either, because 100 often follows 50 and 50. So a row is a
-//! total only if its key says so, or if it both stands out and adds up. Weaker signs make it
-//! doubtful, which stops the import. An ordinary key outweighs them, but lines and numbered rows
-//! have none.
+//! Words cannot tell, because "Total" can be a company and "First floor" a subtotal. So a row is
+//! judged by whether its figures add up those above, and by whether it has what the records above
+//! have: a cell in the same columns, and a code such as an id, a date or a choice.
 
 use crate::amount::Amount;
+use crate::column::{Column, Kind};
+use crate::number::is_digits;
 use crate::row::{Origin, Row};
-use crate::words::is_listed;
 
-const WORDS: &str = "total totals subtotal subtotals summe gesamt gesamtsumme gesamtbetrag \
-                     gesamtergebnis ergebnis insgesamt zwischensumme endsumme totaal subtotaal \
-                     eindtotaal totale totali subtotale totales totaux somme somma suma soma summa \
-                     totalt yhteensä razem celkem spolu összesen toplam ukupno skupaj kokku σύνολο \
-                     итого всего разом общо 合計 合计 总计 總計 総計 小計 小计 합계";
-/// These also name ordinary items, such as a lump sum or the balance after a deposit.
-const AMBIGUOUS_WORDS: &str = "sum balance saldo solde kontostand";
-/// The names of the last row of a statement. Its amount includes an opening balance, which need not
-/// be in the table, so the name alone decides.
-const CLOSING_BALANCES: &str = "closing balance,ending balance,final balance,\
-                                balance carried forward,endsaldo,schlusssaldo,neuer saldo,\
-                                neuer kontostand,endbestand,eindsaldo,slutsaldo,solde final,\
-                                nouveau solde,saldo final,saldo finale,saldo końcowe";
-/// No label is longer.
-const LABEL_BYTES_MAX: usize = 64;
-/// A total can differ from the sum by this part, because the numbers above it were rounded.
-const TOLERANCE: f64 = 1e-4;
+/// An exact sum can differ by this much, because the figures above it were rounded to cents.
+const CENT: f64 = 0.011;
+/// A rounded sum can differ by this part of itself, or by half a unit if it is a whole number.
+const ROUNDING: f64 = 1e-3;
+/// A last row that exceeds the sum by at most this factor may be the total with its tax.
+const TAX_FACTOR_MAX: f64 = 1.3;
+/// With fewer rows above it, too many ordinary amounts fall into that range.
+const TAXED_ROWS_MIN: u64 = 3;
 
-/// The sum of some cells of one column. It only has to be close, so it can be a float.
+/// The value of a cell with a decimal point, and with a decimal comma. A sum only has to be close,
+/// so floats suffice.
+type Figure = [Option<f64>; 2];
+
+/// How closely a figure equals a sum of those above.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    Far,
+    Near,
+    Exact,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Only a person can say whether it is a subtotal.
+    Doubtful,
+    /// It is an exact sum, but looks like a record. A clear total in the last row confirms it.
+    Sum,
+    /// It is an exact sum, and stands out or is the last row.
+    Clear,
+}
+
 #[derive(Clone, Copy, Default)]
 struct Sum {
     value: f64,
@@ -41,260 +52,253 @@ impl Sum {
         self.count += 1;
     }
 
-    fn is(self, value: f64) -> bool {
-        self.count > 1 && self.equals(value)
-    }
-
-    fn equals(self, value: f64) -> bool {
-        value != 0.0 && (self.value - value).abs() <= TOLERANCE * value.abs()
+    fn fit(self, value: f64, count_min: u64) -> Fit {
+        let difference = (self.value - value).abs();
+        if self.count < count_min {
+            Fit::Far
+        } else if difference < CENT.min(value.abs() * CENT) {
+            Fit::Exact
+        } else if difference <= ROUNDING * value.abs() || self.value.round() == value {
+            Fit::Near
+        } else {
+            Fit::Far
+        }
     }
 }
 
-/// The rows above, as far as one column is concerned. Its decimal sign is not known yet, so there
-/// is a sum for a point and one for a comma.
-#[derive(Clone, Default)]
+/// The figures of one column above the current row, under one decimal sign.
+#[derive(Clone, Copy, Default)]
+struct Sums {
+    records: Sum,
+    since_subtotal: Sum,
+    /// A total can leave out an opening balance, or be the first row itself.
+    after_first: Sum,
+    /// This is the total if the rows that seemed to be subtotals are records.
+    all_rows: Sum,
+}
+
+/// The records above the current row, as far as one column is concerned.
+#[derive(Default)]
 struct Above {
-    all: [Sum; 2],
-    since_subtotal: [Sum; 2],
-    /// A total can leave out the first row, if that is an opening balance.
-    after_first: [Sum; 2],
+    can_have_figures: bool,
+    is_key: bool,
+    /// Whether the rulebook allows only certain values, which a subtotal's label is not.
+    is_restricted: bool,
+    sums: [Sums; 2],
     has_gap: bool,
-    /// Whether ordinary rows use `SUBTOTAL`, for example to number the rows of a filtered list.
-    has_subtotal: bool,
+    has_cell_without_digit: bool,
+    has_space: bool,
+    has_formula: bool,
 }
 
 impl Above {
-    /// Returns whether `test` holds between one reading of a cell and a sum with the same reading.
-    fn has_sum(
-        &self,
-        values: &[Option<f64>; 2],
-        test: fn(Sum, f64) -> bool,
-        may_omit_first: bool,
-    ) -> bool {
-        values.iter().enumerate().any(|(reading, value)| {
-            value.is_some_and(|value| {
-                test(self.all[reading], value)
-                    || test(self.since_subtotal[reading], value)
-                    || may_omit_first && self.after_first[reading].is(value)
-            })
-        })
+    /// Returns whether `cell` has digits like the cells above, unlike `Total 2026` below `A-1`.
+    fn is_like_codes(&self, cell: &str) -> bool {
+        !self.has_cell_without_digit
+            && cell.contains(char::is_numeric)
+            && (self.has_space || !cell.contains(' '))
+    }
+
+    fn is_unusual(&self, cell: &str) -> bool {
+        cell.is_empty() && !self.has_gap
+            || !self.has_cell_without_digit && !self.is_like_codes(cell)
     }
 }
 
-/// The classification of a row as data or as a total.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Data,
-    /// Only the user can say whether it is a total.
-    Doubtful,
-    Total,
+/// What the cells of a row show, apart from its sums.
+#[derive(Clone, Copy)]
+struct Look {
+    stands_out: bool,
+    has_code: bool,
+    is_last: bool,
+}
+
+impl Sums {
+    fn fit(&self, value: f64, look: Look) -> Fit {
+        // Two equal amounts are common, so the sum of one row needs another sign.
+        let is_bare = look.stands_out && !look.has_code;
+        let count_min = if is_bare { 1 } else { 2 };
+        let fit = self.records.fit(value, count_min);
+        let fit = fit.max(self.since_subtotal.fit(value, count_min));
+
+        let ends_table = look.is_last && !look.has_code;
+        let factor = value / self.records.value;
+        let is_taxed =
+            self.records.count >= TAXED_ROWS_MIN && (1.0..=TAX_FACTOR_MAX).contains(&factor);
+        let is_near = self.all_rows.fit(value, 2) > Fit::Far
+            || look.stands_out && self.after_first.fit(value, 2) > Fit::Far
+            || ends_table && (is_taxed || self.records.fit(value, 1) > Fit::Far);
+        if is_near { fit.max(Fit::Near) } else { fit }
+    }
 }
 
 /// Follows the rows of a table.
 pub(crate) struct Detector {
     columns: Vec<Above>,
-    key_indices: Vec<usize>,
-    /// Whether the user has stated the key's type, which confirms that "total" can be a key.
-    is_key_confirmed: bool,
-    row_count: u64,
-    has_key_without_digit: bool,
+    record_count: u64,
+    /// The line and the figures of the first row, unless it has a code.
+    first: Option<(u64, Vec<Figure>)>,
+    found: Vec<(u64, Verdict)>,
+    ends_with_total: bool,
 }
 
 impl Detector {
-    pub(crate) fn new(width: usize, key_indices: Vec<usize>, is_key_confirmed: bool) -> Self {
+    pub(crate) fn new(columns: &[Column]) -> Self {
+        use consortium_rulebook::Kind::{Boolean, Choice, Member, Reference};
+
+        let above = |column: &Column| Above {
+            can_have_figures: !column.is_key
+                && (!column.is_stated || matches!(column.kind, Kind::Number | Kind::Integer)),
+            is_key: column.is_key,
+            is_restricted: column.field.as_ref().is_some_and(|field| {
+                matches!(field.kind, Boolean | Choice(_) | Member | Reference { .. })
+            }),
+            ..Above::default()
+        };
         Self {
-            columns: vec![Above::default(); width],
-            key_indices,
-            is_key_confirmed,
-            row_count: 0,
-            has_key_without_digit: false,
+            columns: columns.iter().map(above).collect(),
+            record_count: 0,
+            first: None,
+            found: Vec::new(),
+            ends_with_total: false,
         }
     }
 
-    /// Returns whether `row` looks like a total of the rows that were given before.
-    pub(crate) fn judge(&mut self, row: &Row, is_last: bool) -> Verdict {
-        let indices = 0..self.columns.len();
-        let values = Vec::from_iter(indices.map(|index| self.values(row, index)));
-        let verdict = self.verdict(row, &values, is_last);
-        if verdict != Verdict::Data {
-            self.end_section();
-            return verdict;
+    pub(crate) fn add(&mut self, row: &Row, is_last: bool) {
+        let figures = Vec::from_iter((0..self.columns.len()).map(|index| self.figure(row, index)));
+        if self.record_count == 0 && !self.has_code(row, &figures) {
+            self.first = Some((row.line, figures.clone()));
         }
+        let verdict = self.judge(row, &figures, is_last);
 
-        self.row_count += 1;
-        self.has_key_without_digit |= !self.has_digit_in_key(row);
-        for (index, above) in self.columns.iter_mut().enumerate() {
-            above.has_gap |= row.cell(index).trim().is_empty();
-            above.has_subtotal |= row.origin(index) == Origin::Subtotal;
-            for (reading, value) in values[index].into_iter().enumerate() {
-                if let Some(value) = value {
-                    if self.row_count > 1 {
-                        above.after_first[reading].add(value);
+        for (above, figure) in self.columns.iter_mut().zip(&figures) {
+            for (sums, value) in above.sums.iter_mut().zip(figure) {
+                let Some(value) = *value else { continue };
+                sums.all_rows.add(value);
+                if verdict.is_none() {
+                    if sums.records.count > 0 {
+                        sums.after_first.add(value);
                     }
-                    above.all[reading].add(value);
-                    above.since_subtotal[reading].add(value);
+                    sums.records.add(value);
+                    sums.since_subtotal.add(value);
                 }
             }
         }
-        Verdict::Data
+
+        if let Some(verdict) = verdict {
+            self.found.push((row.line, verdict));
+            self.ends_with_total = is_last && verdict == Verdict::Clear;
+            return self.end_section();
+        }
+        self.record_count += 1;
+        for (index, above) in self.columns.iter_mut().enumerate() {
+            let cell = row.cell(index).trim();
+            above.has_gap |= cell.is_empty();
+            above.has_cell_without_digit |= !cell.contains(char::is_numeric);
+            above.has_space |= cell.contains(' ') || figures[index] != [None; 2];
+            above.has_formula |= row.origin(index) == Origin::Subtotal;
+        }
     }
 
     /// Starts the sums for the next subtotal.
     pub(crate) fn end_section(&mut self) {
-        for above in &mut self.columns {
-            above.since_subtotal = Default::default();
+        for sums in self.columns.iter_mut().flat_map(|above| &mut above.sums) {
+            sums.since_subtotal = Sum::default();
         }
     }
 
-    fn verdict(&self, row: &Row, values: &[[Option<f64>; 2]], is_last: bool) -> Verdict {
-        let has_key = !self.key_indices.is_empty();
-        if has_key && is_last && self.row_count > 0 && row.cells().any(is_closing_balance) {
-            return Verdict::Total;
-        }
-
-        let lacks_key = self.keys(row).any(str::is_empty);
-        let is_key_odd = has_key && !self.has_key_without_digit && !self.has_digit_in_key(row);
-        let has_other_shape = lacks_key || is_key_odd || self.has_new_gap(row);
-
-        // Searching for words is slow, and most rows have an ordinary key and shape.
-        let has_word_in_key = self.keys(row).any(contains_label);
-        if has_key && !has_word_in_key && !has_other_shape && !is_last {
-            return Verdict::Data;
-        }
-
-        // A line such as `Lump sum;1;item;500` has more cells than a total would.
-        let filled = Vec::from_iter(row.cells().filter(|cell| !cell.trim().is_empty()));
-        let word_index = row.cells().position(contains_label);
-        let has_word = word_index.is_some();
-        let starts_with_label = !has_key && filled.first().is_some_and(|cell| is_label(cell));
-        let is_named = has_word_in_key
-            || starts_with_label
-            || has_word && (has_other_shape || !has_key && filled.len() <= 2)
-            || has_key && is_last && row.cells().any(is_label);
-
-        // Without a key, the figures before the word may be item numbers, and 1 + 2 is 3.
-        let start = if has_key { 0 } else { word_index.unwrap_or(0) };
-        let columns = self.columns.iter().zip(values).skip(start);
-        let figures = Vec::from_iter(columns.filter(|(_, values)| **values != [None; 2]));
-        let sums_count = |test| {
-            let sums = figures
-                .iter()
-                .filter(|(above, values)| above.has_sum(values, test, has_key && has_word));
-            sums.count()
-        };
-        let is_sum = sums_count(Sum::is) > 0;
-        let may_be_sum = sums_count(Sum::equals) > 0;
-        let adds_up = is_sum
-            || self.has_subtotal(row)
-            || starts_with_label && (may_be_sum || figures.is_empty());
-
-        let stands_out = is_named || lacks_key || is_key_odd && is_last;
-        if stands_out && adds_up || self.has_key_of_total(row, is_last) {
-            let has_clear_word = row.cells().any(|cell| contains_word(WORDS, cell));
-            if has_clear_word || has_other_shape {
-                return Verdict::Total;
+    /// Returns the lines that may be subtotals, in ascending order.
+    pub(crate) fn finish(mut self) -> Vec<(u64, Verdict)> {
+        if let Some((line, figures)) = &self.first {
+            let fit = |sums: &Sums, value| sums.after_first.fit(value, 2);
+            if self.fits(figures, fit).min() > Some(Fit::Far) {
+                self.found.insert(0, (*line, Verdict::Doubtful));
             }
-            return Verdict::Doubtful;
+        }
+        for (_, verdict) in &mut self.found {
+            if self.ends_with_total && *verdict == Verdict::Sum {
+                *verdict = Verdict::Clear;
+            }
+        }
+        self.found
+    }
+
+    fn judge(&self, row: &Row, figures: &[Figure], is_last: bool) -> Option<Verdict> {
+        if self.record_count == 0 {
+            return None;
+        }
+        let columns = self.columns.iter().enumerate();
+        let mut cells = columns
+            .clone()
+            .map(|(index, above)| (above, row.cell(index).trim()));
+        let keys = Vec::from_iter(cells.clone().filter(|(above, _)| above.is_key));
+        if !keys.is_empty() && keys.iter().all(|(above, cell)| above.is_like_codes(cell)) {
+            return None;
         }
 
-        let is_doubtful = if has_key {
-            let could_end_rows = may_be_sum || is_last && self.row_count > 0 && !figures.is_empty();
-            has_word_in_key && !self.is_key_confirmed && could_end_rows
-        } else {
-            is_named || is_sum && (has_word || is_last && sums_count(Sum::is) == figures.len())
+        // `SUBTOTAL` need not equal a sum, because it can give an average or leave out hidden rows.
+        let has_formula = columns
+            .clone()
+            .any(|(index, above)| !above.has_formula && row.origin(index) == Origin::Subtotal);
+        let look = Look {
+            stands_out: has_formula || cells.any(|(above, cell)| above.is_unusual(cell)),
+            has_code: self.has_code(row, figures),
+            is_last,
         };
-        if is_doubtful {
-            Verdict::Doubtful
-        } else {
-            Verdict::Data
+        let fits = self.fits(figures, |sums, value| sums.fit(value, look));
+        let fit = match (look.stands_out, look.has_code) {
+            (true, _) => fits.max()?,
+            (false, false) => fits.min()?,
+            (false, true) => return None,
+        };
+
+        let has_label_as_key = keys
+            .iter()
+            .any(|(above, cell)| above.is_unusual(cell) && !cell.contains(char::is_numeric));
+        match fit {
+            Fit::Exact if look.has_code => Some(Verdict::Doubtful),
+            Fit::Exact if look.stands_out || is_last => Some(Verdict::Clear),
+            Fit::Exact => Some(Verdict::Sum),
+            Fit::Near => Some(Verdict::Doubtful),
+            Fit::Far if has_formula || is_last && has_label_as_key => Some(Verdict::Doubtful),
+            Fit::Far => None,
         }
     }
 
-    /// Returns whether `row` has a word for a total in place of a key.
-    fn has_key_of_total(&self, row: &Row, is_last: bool) -> bool {
-        if self.keys(row).any(str::is_empty) && row.cells().any(is_label) {
-            return true;
-        }
-        if self.is_key_confirmed {
-            return false;
-        }
-
-        let follows_numbers = self.row_count > 0 && !self.has_key_without_digit;
-        if is_last && follows_numbers {
-            return self.keys(row).any(contains_label);
-        }
-        (is_last || follows_numbers) && self.keys(row).any(is_label)
+    /// Returns the best `fit` of each figure that is not zero.
+    fn fits(
+        &self,
+        figures: &[Figure],
+        fit: impl Fn(&Sums, f64) -> Fit,
+    ) -> impl Iterator<Item = Fit> {
+        let columns = self.columns.iter().zip(figures);
+        columns.filter_map(move |(above, figure)| {
+            let readings = above.sums.iter().zip(figure);
+            let fits = readings.filter_map(|(sums, value)| {
+                let value = value.filter(|value| *value != 0.0)?;
+                Some(fit(sums, value))
+            });
+            fits.max()
+        })
     }
 
-    fn keys<'a>(&'a self, row: &'a Row) -> impl Iterator<Item = &'a str> {
-        self.key_indices.iter().map(|index| row.cell(*index).trim())
+    fn has_code(&self, row: &Row, figures: &[Figure]) -> bool {
+        self.columns.iter().enumerate().any(|(index, above)| {
+            let cell = row.cell(index).trim();
+            let is_choice = above.is_restricted && !cell.is_empty();
+            is_choice || figures[index] == [None; 2] && above.is_like_codes(cell)
+        })
     }
 
-    /// `SUBTOTAL` need not equal a sum, because it can give an average or leave out hidden rows.
-    fn has_subtotal(&self, row: &Row) -> bool {
-        let mut columns = self.columns.iter().enumerate();
-        self.row_count > 0
-            && columns
-                .any(|(index, above)| !above.has_subtotal && row.origin(index) == Origin::Subtotal)
-    }
-
-    fn has_new_gap(&self, row: &Row) -> bool {
-        let mut columns = self.columns.iter().enumerate();
-        columns.any(|(index, above)| !above.has_gap && row.cell(index).trim().is_empty())
-    }
-
-    fn has_digit_in_key(&self, row: &Row) -> bool {
-        self.keys(row).any(|key| key.contains(char::is_numeric))
-    }
-
-    /// Returns the value of a cell with a decimal point, and with a decimal comma.
-    fn values(&self, row: &Row, index: usize) -> [Option<f64>; 2] {
-        if self.key_indices.contains(&index) {
+    fn figure(&self, row: &Row, index: usize) -> Figure {
+        let cell = row.cell(index).trim();
+        if !self.columns[index].can_have_figures {
             return [None; 2];
         }
-
-        let cell = row.cell(index).trim();
-        if row.origin(index).is_number() || crate::number::is_digits(cell) {
+        if row.origin(index).is_number() || is_digits(cell) {
             return [cell.parse().ok(); 2];
         }
         let amount = Amount::split(cell);
         ['.', ','].map(|decimal| amount.as_ref()?.to_json(decimal)?.parse().ok())
     }
-}
-
-/// Returns whether `cell` is nothing but a word for a total, such as `Total:` or `Grand total`.
-fn is_label(cell: &str) -> bool {
-    is_word(WORDS, cell) || is_word(AMBIGUOUS_WORDS, cell)
-}
-
-fn is_word(list: &str, cell: &str) -> bool {
-    if cell.len() > LABEL_BYTES_MAX {
-        return false;
-    }
-
-    let cell = cell.to_lowercase();
-    let word = cell.trim_matches(|c: char| !c.is_alphanumeric());
-    is_listed(list, word.trim_start_matches("grand "))
-}
-
-fn is_closing_balance(cell: &str) -> bool {
-    let cell = cell.to_lowercase();
-    let name = cell.trim_matches(|c: char| !c.is_alphanumeric());
-    CLOSING_BALANCES.split(',').any(|listed| listed == name)
-}
-
-/// Returns whether `cell` has such a word, as `Total EUR` and `North Total` do.
-fn contains_label(cell: &str) -> bool {
-    contains_word(WORDS, cell) || contains_word(AMBIGUOUS_WORDS, cell)
-}
-
-fn contains_word(list: &str, cell: &str) -> bool {
-    // `Sub-total` has two words, but `SUM-17` is a code.
-    let words = cell
-        .split_whitespace()
-        .filter(|word| !word.contains(char::is_numeric));
-    cell.len() <= LABEL_BYTES_MAX
-        && words
-            .flat_map(|word| word.split('-'))
-            .any(|word| is_word(list, word))
 }

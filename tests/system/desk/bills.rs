@@ -1,10 +1,13 @@
 //! Imports the building project's bill as the lines of an order that both parties sign.
 
 use std::fs;
+use std::io::{Cursor, Write};
 
 use reqwest::Url;
 use rust_xlsxwriter::{Format, Formula, Workbook};
 use serde_json::{Value, json};
+use zip::write::SimpleFileOptions;
+use zip::{ZipArchive, ZipWriter};
 
 use super::world::{World, problem, text};
 use crate::support::{assert_messages, code, err};
@@ -43,6 +46,29 @@ fn bill(count: u32) -> Vec<u8> {
     let total = Formula::new(format!("SUM(F6:F{end})")).set_result((3126 * count).to_string());
     sheet.write_with_format(end, 5, total, &pounds).unwrap();
     workbook.save_to_buffer().unwrap()
+}
+
+/// Returns a bill whose 20,000 styles each make the parser copy a format of 30 KB.
+fn bill_that_needs_600_megabytes() -> Vec<u8> {
+    const STYLES: &str = "xl/styles.xml";
+    let mut bill = ZipArchive::new(Cursor::new(bill(2))).unwrap();
+    let mut copy = ZipWriter::new(Cursor::new(Vec::new()));
+    let styles_index = bill.index_for_name(STYLES);
+    for index in (0..bill.len()).filter(|index| Some(*index) != styles_index) {
+        copy.raw_copy_file(bill.by_index(index).unwrap()).unwrap();
+    }
+
+    let format = format!(
+        "<numFmt numFmtId='200' formatCode='d{}'/>",
+        "0".repeat(30_000)
+    );
+    let styles = "<xf numFmtId='200'/>".repeat(20_000);
+    let text =
+        format!("<styleSheet><numFmts>{format}</numFmts><cellXfs>{styles}</cellXfs></styleSheet>");
+    copy.start_file(STYLES, SimpleFileOptions::default())
+        .unwrap();
+    copy.write_all(text.as_bytes()).unwrap();
+    copy.finish().unwrap().into_inner()
 }
 
 /// Has the payee accept an agreement, and checks the order that it then reads.
@@ -116,6 +142,16 @@ async fn a_bill_becomes_an_order_that_both_parties_sign() {
         problem(upload("import-layouts", "line = 1").await),
         "invalid"
     );
+    let path = "/v1/spaces/orders/import-previews";
+    let refusal = erp
+        .upload_bytes(path, bill_that_needs_600_megabytes())
+        .await
+        .unwrap_err();
+    assert!(
+        text(&refusal["message"]).contains("too much memory"),
+        "{refusal}"
+    );
+
     let saved = fs::read_to_string(world.place.path("bill.toml")).unwrap();
     let mut layout = upload("import-layouts", &saved).await.unwrap()["layout"].take();
     layout["constants"]["number"] = "E2".into();
@@ -123,6 +159,7 @@ async fn a_bill_becomes_an_order_that_both_parties_sign() {
     let preview = upload("import-previews", &layout.to_string())
         .await
         .unwrap();
+    assert_eq!(preview["skipped"], 4);
     assert_eq!(
         preview["agreement"]["parties"],
         json!(["bob"]),

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use reqwest::Method;
 use serde_json::json;
 
-use super::world::{Caller, World, pack, problem, put, set, text};
+use super::world::{Caller, World, checked, pack, problem, put, set, text};
 use crate::support::{Dev, Running, err};
 
 /// Sends only the head of a program's request, whose body will have `length` bytes.
@@ -176,6 +176,18 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
     all.upload(preview, sheet).await.unwrap();
     assert!(finish_post(first, sheet).starts_with("HTTP/1.1 200"));
     drop(further);
+
+    // Only its own caller can follow and cancel an import.
+    let shown = writer.upload(preview, sheet).await.unwrap();
+    let import = format!("/v1/spaces/packs/imports?digest={}", text(&shown["digest"]));
+    let mut running = begin_post(&writer, &import, sheet.len());
+    await_admission(&mut running);
+    assert_eq!(writer.get(&import).await.unwrap()["written"], 0);
+    assert_eq!(problem(all.get(&import).await), "not_found");
+    let cancel = writer.request(reqwest::Method::DELETE, &import);
+    assert_eq!(checked(cancel).await.unwrap()["is_cancelled"], true);
+    assert!(finish_post(running, sheet).contains(r#""code":"cancelled""#));
+    assert_eq!(all.upload(preview, sheet).await.unwrap()["created"], 1);
 
     // Only an administrator sees what needs the identity key.
     let text = include_str!("rulebook.toml").replace("is not negative", "is at least 0");

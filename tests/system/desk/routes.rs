@@ -46,6 +46,8 @@ const STATUSES: &str = "
     401 404 403 200 403 403 403 404 POST /v1/spaces/{space}/import-layouts
     401 404 403 200 403 403 403 404 POST /v1/spaces/{space}/import-previews
     401 404 403 409 403 403 403 404 POST /v1/spaces/{space}/imports?digest={id}
+    401 404 403 404 403 403 403 404 GET /v1/spaces/{space}/imports?digest={id}
+    401 404 403 404 403 403 403 404 DELETE /v1/spaces/{space}/imports?digest={id}
     401 404 403 200 403 200 200 404 POST /v1/dry-runs
     401 404 403 200 403 200 200 404 POST /v1/writes
     401 404 404 404 404 404 404 404 POST /v1/spaces/{space}/actions/{action}

@@ -134,6 +134,7 @@ pages! {
     use_proofs: "docs/use/proofs.md",
     use_documents: "docs/use/documents.md",
     reference_documents: "docs/reference/documents.md",
+    use_import: "docs/use/import.md",
     use_export: "docs/use/export.md",
     use_confidential: "docs/use/confidential.md",
     use_private_fields: "docs/use/private-fields.md",

@@ -15,6 +15,7 @@ use crate::support::{Dev, Place, Running, assert_messages, code, err};
 const CLAIMS: &str = "Claims\n\nID;Name;Amount;Due\n\
                       007;Ada Lovelace;1.250,50;14.03.2026\n\
                       008;=1+1;-80;01.04.2026\n";
+const TYPES: &str = "--types amount=number,due=date";
 const FIRST: &str = r#"{"amount":1250.50,"due":"2026-03-14","id":"007","name":"Ada Lovelace"}"#;
 
 /// A ledger whose only member, alice, signs every command.
@@ -90,7 +91,7 @@ fn every_kind_of_space_takes_a_file_once_and_gives_it_back_as_an_export() {
             );
         }
         ledger.done(&format!("space create {prefix} --writers alice {terms}"));
-        let options = format!("claims.csv --prefix {prefix} --key-column id");
+        let options = format!("claims.csv --prefix {prefix} --key-column id {TYPES}");
         assert_eq!(ledger.import(&options), [2, 0, 0, 0], "{prefix}");
         assert_eq!(ledger.done(&format!("get {prefix}007")).trim(), FIRST);
 
@@ -118,7 +119,12 @@ fn every_kind_of_space_takes_a_file_once_and_gives_it_back_as_an_export() {
     assert_eq!(ledger.import(copy), [2, 0, 0, 0]);
     assert_eq!(ledger.done("get copy/007").trim(), FIRST);
     let mistyped = "import claims.csv --prefix People/ --key-column id";
-    ledger.fails(mistyped, 1, "undeclared");
+    ledger.fails(
+        mistyped,
+        2,
+        "invalid_sheet: --types \"amount=number,due=date\"",
+    );
+    ledger.fails(&format!("{mistyped} {TYPES}"), 1, "undeclared");
 }
 
 #[test]
@@ -127,7 +133,7 @@ fn nothing_is_written_unless_every_row_passes() {
     ledger.write("rules.toml", "\"amounts are positive\" = 'new.amount > 0'");
     ledger.done("space create c/ --writers alice --rules rules.toml");
     ledger.write("claims.csv", CLAIMS);
-    let import = "import claims.csv --prefix c/ --key-column id";
+    let import = &format!("import claims.csv --prefix c/ --key-column id {TYPES}");
     let why = "rule: line 5, key \"c/008\"*amounts are positive*nothing was written";
     ledger.fails(import, 1, why);
     let shown = ledger.fails(&format!("{import} --dry-run -o json"), 1, why);
@@ -139,13 +145,13 @@ fn nothing_is_written_unless_every_row_passes() {
     );
     assert_eq!(rows[0]["value"], FIRST);
 
-    ledger.write("claims.csv", "id,amount\n1,5\n2,6\n1,7\n");
+    ledger.write("claims.csv", "id,amount,due\n1,5,\n2,6,\n1,7,\n");
     ledger.fails(
         import,
         2,
         "duplicate_key: line 4, key \"c/1\": the key is repeated from line 2",
     );
-    ledger.write("claims.csv", "id,amount\n1,5\n");
+    ledger.write("claims.csv", "id,amount,due\n1,5,\n");
     ledger.done(&format!("{import} --dry-run"));
     assert_eq!(ledger.versions("c/"), [] as [Value; 0]);
 }
@@ -218,14 +224,15 @@ fn a_bank_statement_passes_a_rule_about_times() {
                 A;2;14.03.2026 09:45;+80,00 €;b\nSumme;;;30,00 €;\n";
     ledger.write("bank.csv", rows);
     let options = "bank.csv --prefix bank/ --key-column konto,nr --rename zeit=at --omit notiz \
-                   --types betrag=number --utc-offset -05:00";
+                   --types betrag=number,at=date --utc-offset -05:00";
     ledger.fails(
         &format!("import {options}"),
         2,
         "invalid_sheet: line 4*--totals skip",
     );
     let skipping = format!("{options} --totals skip");
-    assert_eq!(ledger.import(&skipping), [2, 0, 0, 0]);
+    let report = ledger.json(&format!("import {skipping}"));
+    assert_eq!([&report["created"], &report["skipped"]], [2, 1]);
     let want = r#"{"at":"2026-03-14T09:30:00-05:00","betrag":-50.00,"konto":"A","nr":"1"}"#;
     assert_eq!(ledger.done("get bank/A/1").trim(), want);
 }

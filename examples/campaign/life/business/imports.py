@@ -21,5 +21,6 @@ class Imports(Feature):
 
     def _import(self, company: Company, file: str, outcome: str) -> None:
         options = ["--prefix", f"people/{company.name}/", "--key-column", "id"]
+        options += ["--types", "amount=number"]
         counts = company.billing.run("import", "-", *options, stdin=file).json()
         require(counts[outcome] == ROWS, f"all rows should be {outcome}, but they are {counts}")

@@ -34,8 +34,8 @@ pub(crate) use self::rulebook::{
 };
 pub(crate) use self::saved::{SavedItem, SavedItems, SavedText};
 pub(crate) use self::writes::{
-    Action, Change, Erased, Erasure, Existing, Import, ImportLayout, ImportRow, NewReader, Removal,
-    RowProblem, Trial, Verdict, Write, Written,
+    Action, Change, Erased, Erasure, Existing, Import, ImportLayout, ImportProgress, ImportRow,
+    NewReader, Removal, RowProblem, Trial, Verdict, Write, Written,
 };
 
 /// The values of a record by name.

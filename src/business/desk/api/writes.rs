@@ -102,7 +102,7 @@ pub(crate) struct Erased {
 /// How a spreadsheet would be read.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ImportLayout {
-    /// Correct it, and pass it as the `layout` of a preview. `docs/use/export.md` has its settings.
+    /// Correct it, and pass it as the `layout` of a preview. `docs/use/import.md` has its settings.
     #[schemars(with = "Fields")]
     pub(crate) layout: serde_json::Value,
     /// One cell of each column.
@@ -118,6 +118,8 @@ pub(crate) struct Import {
     pub(crate) replaced: usize,
     pub(crate) unchanged: usize,
     pub(crate) kept: usize,
+    /// The further rows that give no record, such as titles and subtotals. `notes` names them.
+    pub(crate) skipped: u64,
     /// The first 100. If there are any, a preview cannot be imported.
     pub(crate) problems: Vec<RowProblem>,
     /// The first 100 rows.
@@ -136,6 +138,16 @@ pub(crate) struct Import {
     /// body for `POST /v1/proposals`.
     #[schemars(with = "Option<super::Proposal>")]
     pub(crate) agreement: Option<serde_json::Value>,
+}
+
+/// How far an import has come. It checks all rows before it writes the first.
+#[derive(Clone, Copy, Default, Serialize, JsonSchema)]
+pub(crate) struct ImportProgress {
+    /// The rows that it has to write, or 0 while it reads the file.
+    pub(crate) rows: usize,
+    pub(crate) checked: usize,
+    pub(crate) written: usize,
+    pub(crate) is_cancelled: bool,
 }
 
 /// A row of a spreadsheet.
@@ -187,6 +199,7 @@ pub(crate) struct RowProblem {
     pub(crate) key: Option<String>,
     pub(crate) field: Option<String>,
     pub(crate) message: String,
+    pub(crate) may_be_subtotal: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -39,6 +39,7 @@ pub(crate) struct App {
     pub(crate) origin: String,
     /// Bounds the files that are in memory at once.
     pub(crate) transfers: Arc<Semaphore>,
+    pub(crate) imports: crate::import::Running,
 }
 
 impl App {

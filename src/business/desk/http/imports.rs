@@ -1,5 +1,8 @@
 //! The routes that import spreadsheets.
 
+use std::sync::Arc;
+
+use axum::Json;
 use axum::body::Body;
 use axum::http::Method;
 use consortium_business_procedures::import::Existing;
@@ -12,8 +15,9 @@ use super::openapi::Route;
 use super::parameters::{FILE_NAME, Parameter, SPACE, optional, required};
 use super::replies::{Answer, Attachment};
 use super::transfers::receive;
+use crate::access::rights::Right;
 use crate::api;
-use crate::import::{FILE_BYTES_MAX, Import};
+use crate::import::{FILE_BYTES_MAX, Import, Progress};
 use crate::problem::{Code, Problem};
 
 const EXISTING: Parameter = optional(
@@ -37,7 +41,7 @@ const SKIP_LIKE: Parameter = optional(
 .of::<u64>();
 const UTC_OFFSET: Parameter = optional(
     "utc_offset",
-    "The zone of the file's times that have no offset, such as `Europe/Paris` or `+01:00`. The \
+    "The zone of the file's times that have no offset, such as `Europe/London` or `+01:00`. The \
      default is UTC, unless the rulebook has a time zone.",
 );
 const DIGEST: Parameter = required(
@@ -62,7 +66,14 @@ pub(super) fn routes() -> Vec<Route> {
                 "Show what importing a spreadsheet would do",
             )
             .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
-            .parameters(&[SPACE, FILE_NAME, EXISTING, LOCALE, UTC_OFFSET, LAYOUT])
+            .parameters(&[
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                LOCALE,
+                UTC_OFFSET,
+                LAYOUT,
+            ])
             .body::<Attachment>(),
         Route::new(Method::POST, "/v1/spaces/{space}/imports", import)
             .named("importRows", "Import a spreadsheet")
@@ -71,22 +82,74 @@ pub(super) fn routes() -> Vec<Route> {
                  written twice. After an interruption, preview the file again to import the rest.",
             )
             .parameters(&[
-                SPACE, FILE_NAME, EXISTING, LOCALE, DIGEST, UTC_OFFSET, LAYOUT,
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                LOCALE,
+                DIGEST,
+                UTC_OFFSET,
+                LAYOUT,
             ])
             .body::<Attachment>(),
+        Route::new(Method::GET, "/v1/spaces/{space}/imports", progress)
+            .named("importProgress", "Show how far the caller's running import is")
+            .parameters(&[SPACE, DIGEST]),
+        Route::new(Method::DELETE, "/v1/spaces/{space}/imports", cancel)
+            .named("cancelImport", "Stop the caller's running import")
+            .explained(
+                "It stops after the current batch, and then responds with 409 `cancelled`. The rows \
+                 that it has written remain.",
+            )
+            .parameters(&[SPACE, DIGEST]),
     ]
 }
 
+/// Cancels a preview if its caller disconnects, which drops the handler.
+struct Abandoned(Arc<Progress>);
+
+impl Drop for Abandoned {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
 async fn preview(call: Call, body: Body) -> Answer<api::Import> {
-    run(call, body, None).await
+    let guard = Abandoned(Arc::default());
+    run(call, body, None, Arc::clone(&guard.0)).await
 }
 
 async fn import(call: Call, body: Body) -> Answer<api::Import> {
     let previewed = call.parameters.required("digest")?;
-    run(call, body, Some(previewed)).await
+    let progress = call.app.imports.start(&call.caller, previewed);
+    run(call, body, Some(previewed), progress).await
 }
 
-async fn run(call: Call, body: Body, previewed: Option<Digest>) -> Answer<api::Import> {
+async fn progress(call: Call) -> Answer<api::ImportProgress> {
+    Ok(Json(running(&call)?.get()))
+}
+
+async fn cancel(call: Call) -> Answer<api::ImportProgress> {
+    let progress = running(&call)?;
+    progress.cancel();
+    Ok(Json(progress.get()))
+}
+
+fn running(call: &Call) -> Result<Arc<Progress>, Problem> {
+    let book = call.desk.mirror.book();
+    call.caller.view(Right::Replace, &book, &call.space)?;
+    let found = call
+        .app
+        .imports
+        .find(&call.caller, call.parameters.required("digest")?);
+    found.ok_or_else(|| Code::NotFound.because("no such import is running at this desk"))
+}
+
+async fn run(
+    call: Call,
+    body: Body,
+    previewed: Option<Digest>,
+    progress: Arc<Progress>,
+) -> Answer<api::Import> {
     let parameters = &call.parameters;
     let existing = parameters.optional::<String>("existing")?;
     let existing = match serde_json::from_value(existing.into()) {
@@ -101,7 +164,6 @@ async fn run(call: Call, body: Body, previewed: Option<Digest>) -> Answer<api::I
 
     let layout = layout(parameters)?;
     let utc_offset = parameters.optional("utc_offset")?;
-
     let (file, permit) = receive(&call, body, FILE_BYTES_MAX).await?;
     let import = Import {
         space: call.space.clone(),
@@ -110,6 +172,7 @@ async fn run(call: Call, body: Body, previewed: Option<Digest>) -> Answer<api::I
         layout,
         skip_like: Vec::new(),
         utc_offset,
+        progress,
         previewed,
     };
     let imported = call.on_thread(async move |call| {

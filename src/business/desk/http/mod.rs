@@ -96,6 +96,7 @@ impl Server {
             origin,
             provider_news: Notify::new(),
             transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            imports: Default::default(),
         };
         Ok(Self {
             app: Arc::new(app),

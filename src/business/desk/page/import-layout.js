@@ -11,8 +11,9 @@ import { action, choice, toast } from "./controls.js";
 /**
  * @typedef {{heading: string, field?: string, omit?: boolean, type?: string, plain?: boolean,
  *   decimal?: string, order?: string, unit?: string, needs_unit?: boolean}} Column
- * @typedef {{sheet?: string, header_row?: number, locale?: string, lines?: string,
- *   key_columns?: number[], skip: string[][], keep_totals?: boolean,
+ * @typedef {{sheet?: string, encoding?: string, header_row?: number, locale?: string,
+ *   lines?: string, key_columns?: number[], skip: string[][], skip_lines?: number[],
+ *   keep_totals?: boolean,
  *   constants: Record<string, string>, columns: Column[]}} Layout
  */
 
@@ -103,6 +104,13 @@ export class LayoutEditor {
   }
 
   /** @param {number} line */
+  skip(line) {
+    (this.layout.skip_lines ??= []).push(line);
+    this.#pending = {};
+    this.#changed();
+  }
+
+  /** @param {number} line */
   skipLike(line) {
     this.#pending = { skip_like: line };
     this.#changed();
@@ -115,7 +123,7 @@ export class LayoutEditor {
 
   /** Changes a setting on which the columns depend. @param {Partial<Layout>} settings */
   #proposeWith(settings) {
-    Object.assign(this.layout, settings, { columns: [], key_columns: [] });
+    Object.assign(this.layout, settings, { columns: [], key_columns: [], skip_lines: [] });
     this.#pending = {};
   }
 
@@ -160,11 +168,15 @@ export class LayoutEditor {
     const controls = [
       this.#control("The file writes", layout.locale, setLocale, LOCALES),
       this.#control("Header row", layout.header_row, (line) =>
-        this.#proposeWith({ header_row: Number(line) || undefined }),
+        this.#proposeWith({ header_row: line ? Number(line) : undefined }),
       ),
     ];
 
-    if (!/\.[ct]sv$/i.test(this.file.name)) {
+    if (/\.[ct]sv$/i.test(this.file.name)) {
+      const setEncoding = (/** @type {string | undefined} */ encoding) =>
+        this.#proposeWith({ encoding });
+      controls.push(this.#control("Encoding", layout.encoding, setEncoding));
+    } else {
       const setSheet = (/** @type {string | undefined} */ sheet) =>
         this.#proposeWith({ sheet, header_row: undefined });
       controls.push(this.#control("Sheet", layout.sheet, setSheet));
@@ -234,7 +246,7 @@ export class LayoutEditor {
     const of = `of column ${number}`;
     const field = column.omit ? "" : column.field;
     const type = column.plain ? "" : column.type;
-    const usualType = column.plain ? `Plain ${column.type}` : "As the field";
+    const usualType = column.plain ? "As the workbook" : "As the field";
     return [
       this.#control(`Field ${of}`, field, set.field, declared.length > 0 ? fields : undefined),
       this.#control(`Type ${of}`, type, set.type, [["", usualType], ...TYPES]),
@@ -273,13 +285,16 @@ export class LayoutEditor {
     };
 
     const totals = this.#control(
-      "Other rows of totals",
+      "Other rows that may be subtotals",
       layout.keep_totals ? "keep" : "",
       (keep) => (layout.keep_totals = Boolean(keep)),
       Object.entries({ "": "Report them", keep: "Import them" }),
     );
+    const lines = this.#control("Skipped lines", layout.skip_lines?.join(", "), (text) => {
+      layout.skip_lines = text?.match(/\d+/g)?.map(Number);
+    });
     const skipped = setting("Skipped rows, with | between cells and * for any value", patterns);
-    return el("div", { class: "import-settings" }, skipped, captioned(totals));
+    return el("div", { class: "import-settings" }, captioned(lines), skipped, captioned(totals));
   }
 
   #saving() {
@@ -287,7 +302,9 @@ export class LayoutEditor {
     const save = async () => {
       const constants = this.#lastingConstants();
       // The headings find the header, even if the next file has another number of title rows.
-      const body = { text: JSON.stringify({ ...this.layout, constants, header_row: undefined }) };
+      const header_row = this.layout.header_row === 0 ? 0 : undefined;
+      const text = JSON.stringify({ ...this.layout, constants, header_row, skip_lines: undefined });
+      const body = { text };
       await request("PUT", path, { query: { name: this.#name.value }, body });
       await this.offerSaved();
       toast("You have saved the layout.");

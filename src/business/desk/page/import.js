@@ -14,7 +14,7 @@ import { termOf } from "./draft.js";
 import { LayoutEditor, setting } from "./import-layout.js";
 import { count, number, TIME_ZONE } from "./locale.js";
 import { approvalNote, showReview } from "./review.js";
-import { inTurns, Latest } from "./waiting.js";
+import { inTurns, Latest, pause } from "./waiting.js";
 
 /** @import { Tone } from "../dom.js" */
 /** @import { Field, Import, Row, Space } from "./types.js" */
@@ -27,7 +27,7 @@ const VERDICTS = {
   replace: ["open", "replaces"],
   update: ["open", "updates"],
   unchanged: ["plain", "unchanged"],
-  keep: ["plain", "skipped"],
+  keep: ["plain", "kept"],
   problem: ["bad", "problem"],
 };
 /** @type {[string, string][]} */
@@ -38,13 +38,18 @@ const EXISTING = [
   ["replace", "Replace the whole record"],
 ];
 
+const PROGRESS_MS = 300;
+/** Further notes are folded away, so that the rows stay in view. */
+const OPEN_NOTES_MAX = 5;
+
 /** @param {Preview} preview @param {boolean} isUpdate */
-function figures({ created, replaced, unchanged, kept }, isUpdate) {
+function figures({ created, replaced, unchanged, kept, skipped }, isUpdate) {
   const all = Object.entries({
     New: created,
     [isUpdate ? "Updated" : "Replaced"]: replaced,
     Unchanged: unchanged,
-    Skipped: kept,
+    Kept: kept,
+    Skipped: skipped,
   });
   const items = all.map(([name, rows]) =>
     el("div", {}, el("dt", {}, name), el("dd", {}, number(rows))),
@@ -61,7 +66,7 @@ const agreementNote = (parties) =>
 /** @param {Import["problems"]} problems @param {LayoutEditor} editor */
 function problemList(problems, editor) {
   const hasColumns = editor.layout.columns.length > 0;
-  const items = problems.map(({ line, cell, key, field, message }) =>
+  const items = problems.map(({ line, cell, field, message, may_be_subtotal }) =>
     el(
       "li",
       {},
@@ -69,9 +74,10 @@ function problemList(problems, editor) {
       field && [words(field), ": "],
       words(message),
       hasColumns &&
-        line !== undefined &&
-        key === undefined &&
-        action(`Skip rows like line ${line}`, () => editor.skipLike(line)),
+        line !== undefined && [
+          action(`Skip line ${line}`, () => editor.skip(line)),
+          may_be_subtotal && action(`Skip rows like line ${line}`, () => editor.skipLike(line)),
+        ],
     ),
   );
   const list = el("ul", { class: "problems", tabindex: "0" }, items);
@@ -103,6 +109,35 @@ function readerList({ new_readers }) {
     ),
   );
   return warning("This shares private fields.", el("ul", {}, items));
+}
+
+/** @param {string[]} notes */
+function noteList(notes) {
+  const items = notes.map((text) => remark("Note: ", words(text), "."));
+  if (items.length <= OPEN_NOTES_MAX) return items;
+  return el("details", {}, el("summary", {}, count(items.length, "note")), items);
+}
+
+/**
+ * Shows the progress of an import in `dialog`, and cancels the import when that closes.
+ * @param {string} path @param {string} digest @param {Dialog} dialog @param {AbortSignal} ended
+ */
+async function follow(path, digest, dialog, ended) {
+  const bar = el("progress", { "aria-label": "Progress" });
+  const said = soft("Reading the file…");
+  dialog.alert(el("div", { class: "import-progress", "aria-live": "off" }, bar, said));
+
+  // The desk knows the import only once its request has arrived, so a failure is just repeated.
+  const ask = () =>
+    request(dialog.signal.aborted ? "DELETE" : "GET", path, { query: { digest } }).catch(() => null);
+  dialog.signal.addEventListener("abort", ask, { signal: ended });
+  for (await pause(PROGRESS_MS); !ended.aborted; await pause(PROGRESS_MS)) {
+    const { rows = 0, checked = 0, written = 0 } = (await ask()) ?? {};
+    if (rows === 0) continue;
+    Object.assign(bar, { max: 2 * rows, value: checked + written });
+    const done = checked < rows ? `Checked ${number(checked)}` : `Imported ${number(written)}`;
+    said.textContent = `${done} of ${count(rows, "record")}`;
+  }
 }
 
 /** @param {Compared} row @param {string} name @param {Field | undefined} field */
@@ -186,9 +221,8 @@ function openImport(space, file, onDone) {
   /** @type {Preview | null} */
   let shown = null;
 
-  const zone = { utc_offset: TIME_ZONE };
   const settings = () => ({
-    ...zone,
+    utc_offset: TIME_ZONE,
     name: file.name,
     existing: existing.value,
     layout: editor.text,
@@ -212,7 +246,7 @@ function openImport(space, file, onDone) {
           {},
           figures(found, isUpdate),
           found.agreement && agreementNote(found.agreement.parties),
-          found.notes.map((text) => remark("Note: ", words(text), ".")),
+          noteList(found.notes),
           isUpdate
             ? remark("Empty cells and missing columns keep their values.")
             : removalList(found),
@@ -235,11 +269,19 @@ function openImport(space, file, onDone) {
 
   /** Returns the number of records that it has written. @param {Preview} previewed */
   const write = async ({ digest }) => {
-    const query = { ...settings(), digest };
-    /** @type {Import} */
-    const done = await request("POST", inSpace(space, "imports"), { query, body: file });
-    if (done.problems.length > 0) throw new Error(done.problems[0].message);
-    return done.created + done.replaced;
+    const path = inSpace(space, "imports");
+    const ending = new AbortController();
+    options.inert = editor.element.inert = true;
+    void follow(path, digest, dialog, ending.signal);
+    try {
+      /** @type {Import} */
+      const done = await request("POST", path, { query: { ...settings(), digest }, body: file });
+      if (done.problems.length > 0) throw new Error(done.problems[0].message);
+      return done.created + done.replaced;
+    } finally {
+      ending.abort();
+      options.inert = editor.element.inert = false;
+    }
   };
 
   const sign = async () => {

@@ -259,8 +259,9 @@
  * @property {number} replaced
  * @property {number} unchanged
  * @property {number} kept
- * @property {{line?: number, cell?: string, key?: string, field?: string, message: string}[]}
- *   problems
+ * @property {number} skipped
+ * @property {{line?: number, cell?: string, key?: string, field?: string, message: string,
+ *   may_be_subtotal: boolean}[]} problems
  * @property {{changes: Change[], parties: string[]}} [agreement]
  * @property {string[]} notes
  * @property {{field: string, records: number}[]} removals

@@ -1,4 +1,4 @@
-//! Writes one entry for each row of a file. See `docs/use/export.md`.
+//! Writes one entry for each row of a file. See `docs/use/import.md`.
 //!
 //! An import reads the file into a temporary spool (`rows`), compares the sorted keys with the
 //! ledger (`compare`), has the members try every write, and only then writes (`batches`). It saves
@@ -38,7 +38,7 @@ use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
 use consortium_records::{Query, RULEBOOK, Who};
 use consortium_rulebook::Rulebook;
-use consortium_sheets::{Entry, Reader};
+use consortium_sheets::{Entry, Reader, Skipped};
 use tokio::sync::OnceCell;
 
 pub use self::decision::Decision;
@@ -142,6 +142,8 @@ pub enum Event {
         step: Step,
         rows: u64,
     },
+    /// The file has been read, apart from these rows.
+    Skipped(Skipped),
     Compared {
         rows: u64,
     },

@@ -67,7 +67,7 @@ impl Importer<'_> {
     ) -> Result<(), Error> {
         let private_columns = PrivateColumns::among(&reader.key_columns(), &self.judge).await?;
         let mut numbering = Numbering::default();
-        for entry in reader {
+        for entry in reader.by_ref() {
             let mut entry = match entry {
                 Ok(entry) => entry,
                 Err(error) => {
@@ -119,6 +119,7 @@ impl Importer<'_> {
             rows.push(&entry, placement.stored_key.into())?;
         }
 
+        report(Event::Skipped(reader.skipped().clone()));
         Ok(rows.spool.flush()?)
     }
 }

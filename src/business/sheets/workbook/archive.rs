@@ -1,16 +1,15 @@
-//! Measures the parts of a workbook by unpacking them, because the sizes that a ZIP file declares
-//! can be false.
+//! Finds what the parsers do not report about a workbook as a whole.
 
-use std::io::{self, BufRead, BufReader, Read, Seek};
+use std::io::{BufRead, BufReader, Read, Seek};
 
 use quick_xml::events::{BytesStart, Event};
 use zip::ZipArchive;
 
-use super::{Budget, damaged};
-use crate::error::Problem;
+use super::{Fault, damaged};
 
-/// What `calamine` keeps for a style or a sheet, besides the text that it copies.
-const COPY_BYTES: u64 = 512;
+/// Refuses a huge workbook at once, if it declares its size honestly. It allows about ten million
+/// cells in `.xlsx`.
+const UNPACKED_BYTES_MAX: u128 = 512 << 20;
 
 /// What the parts of a workbook contain.
 #[derive(Default)]
@@ -21,34 +20,20 @@ pub(super) struct Contents {
     pub(super) wants_calculation: bool,
     /// Whether some formula of an `.xlsx` workbook fills several cells.
     pub(super) has_arrays: bool,
-    /// The number of styles and sheets. Each gets a copy of a font, a number format or a path.
-    copies: u64,
-    /// The length of the longest element that has such text.
-    copied_bytes: u64,
 }
 
-/// Fails if the workbook is too large.
-pub(super) fn measure(zip: &mut ZipArchive<impl Read + Seek>) -> Result<Contents, Problem> {
-    let mut budget = Budget::new();
-    let mut contents = Contents::default();
-
-    for index in 0..zip.len() {
-        let part = zip.by_index(index).map_err(damaged)?;
-
-        // An honest file that is too large can be refused at once.
-        let declared_bytes = part.size();
-        budget.spend(declared_bytes)?;
-
-        let mut input = BufReader::new(part.take(declared_bytes + 1));
-        contents.scan(&mut input);
-        io::copy(&mut input, &mut io::sink()).map_err(damaged)?;
-        if input.get_ref().limit() == 0 {
-            return Err(damaged("a part is larger than it claims"));
-        }
+pub(super) fn scan(zip: &mut ZipArchive<impl Read + Seek>) -> Result<Contents, Fault> {
+    if zip.decompressed_size() > Some(UNPACKED_BYTES_MAX) {
+        return Err(Fault::Large);
     }
 
-    let copy_bytes = COPY_BYTES + 2 * contents.copied_bytes;
-    budget.spend(contents.copies.saturating_mul(copy_bytes))?;
+    let mut contents = Contents::default();
+    for index in 0..zip.len() {
+        let mut part = BufReader::new(zip.by_index(index).map_err(damaged)?);
+        contents.scan(&mut part);
+        // Only the end of a part has its checksum, and a parser may stop earlier.
+        std::io::copy(&mut part, &mut std::io::sink()).map_err(damaged)?;
+    }
     Ok(contents)
 }
 
@@ -83,10 +68,6 @@ impl Contents {
         };
 
         match element.local_name().as_ref() {
-            "xf" | "sheet" => self.copies += 1,
-            "numFmt" | "name" | "rFont" | "family" | "Relationship" => {
-                self.copied_bytes = self.copied_bytes.max(element.len() as u64);
-            }
             "calcPr" => self.wants_calculation |= has("fullCalcOnLoad", ["1", "true"]),
             "f" if has("t", ["array", "dataTable"]) => {
                 let range = element.try_get_attribute("ref").ok().flatten();

@@ -1,21 +1,19 @@
-//! Finds the leading zeros and the words in a number format of an `.xlsx` workbook.
+//! Finds the leading zeros and the words with which a workbook shows a number.
 //!
-//! A format has sections between semicolons. In a section, `[…]` is a condition, a colour or a
-//! currency, and `_` and `*` turn the next character into padding.
+//! Any word can change what a number means, as `Cr`, `TEUR` and `kg` do, so all words count as its
+//! unit. A format of `.xlsx` has sections between semicolons. In a section, `[…]` is a condition, a
+//! colour or a currency, and `_` and `*` turn the next character into padding.
 
-use super::affixes::Affixes;
 use super::cell::Cell;
-use crate::number::{GROUPING, is_digits};
-use crate::row::Label;
+use crate::amount::{Amount, MINUS_SIGNS, is_currency};
+use crate::number::{GROUPING, has_leading_zero, is_digits};
+use crate::row::{Label, Origin};
+use crate::words;
 
-/// No format for an id is longer.
-const FORMAT_BYTES_MAX: usize = 128;
 /// Excel accepts no longer format.
 const FORMAT_CHARS_MAX: usize = 255;
 
-/// The symbols that stand for different currencies in different countries.
-const SHARED_SYMBOLS: [&str; 10] = ["$", "C$", "£", "¥", "kr", "Rs", "₩", "K", "L", "R"];
-/// The common currencies with those symbols. A format names a locale by its Windows id or its tag.
+/// The currencies that share a symbol. A format names a locale by its Windows id or its tag.
 const LOCAL_CURRENCIES: [(&str, &str, &str); 18] = [
     ("$", "USD", "409 540A EN-US ES-US"),
     ("$", "CAD", "1009 C0C EN-CA FR-CA"),
@@ -37,21 +35,17 @@ const LOCAL_CURRENCIES: [(&str, &str, &str); 18] = [
     ("R", "ZAR", "1C09 436 EN-ZA AF-ZA"),
 ];
 
-/// Returns the code of the currency `symbol` in `locale`, or else the symbol. The second part is
-/// the locale, if only that tells the currency from others.
-fn currency_in<'a>(symbol: &'a str, locale: &str) -> (&'a str, String) {
-    let plain = symbol.trim_end_matches('.').replace('￥', "¥");
+/// Returns the code of the currency in a tag such as `$-409`, or else its symbol.
+fn currency_of(tag: &str) -> &str {
+    let (symbol, locale) = tag.split_once('-').unwrap_or((tag, ""));
+    let plain = symbol.trim().trim_end_matches('.').replace('￥', "¥");
     let locale = locale.trim_start_matches('0').to_ascii_uppercase();
-    if locale.is_empty() || !SHARED_SYMBOLS.contains(&plain.as_str()) {
-        return (symbol, String::new());
-    }
-
     for (shared, code, locales) in LOCAL_CURRENCIES {
         if shared == plain && locales.split(' ').any(|known| known == locale) {
-            return (code, String::new());
+            return code;
         }
     }
-    (symbol, locale)
+    symbol
 }
 
 /// Returns the section of `format` that shows `value`.
@@ -101,140 +95,6 @@ pub(super) fn is_clock(format: &str) -> bool {
     codes.contains(['h', 's']) && !codes.contains(['d', 'y'])
 }
 
-/// Returns the label of `value`, unless `format` shows it as a plain number.
-pub(super) fn label(format: &str, value: f64) -> Option<Label> {
-    if let Some(text) = account_number(format, value) {
-        return Some(Label::without_unit(text));
-    }
-
-    // A format such as `-0;0` reverses both signs, so the text of -5 must differ from that of 5.
-    let shown = affixes(format, value);
-    let is_reversed = value < 0.0
-        && !shown.looks_negative(value)
-        && affixes(format, -value).looks_negative(-value);
-    if !is_reversed {
-        return shown
-            .label(value)
-            .or_else(|| with_decimals(value, places(format, value)));
-    }
-
-    let (text, unit) = match shown.label(-value) {
-        Some(label) => (label.text, label.unit),
-        None => (Cell::of_number(-value).text, String::new()),
-    };
-    Some(Label {
-        text,
-        unit: unit + " reversed",
-        is_optional: false,
-    })
-}
-
-/// Returns how many decimal places `format` always shows for `value`, unless it scales the number.
-fn places(format: &str, value: f64) -> usize {
-    let section = section_for(format, value).unwrap_or_default();
-    match section.split_once('.') {
-        Some((_, rest)) if !rest.contains(['%', 'E', 'e', ',']) => {
-            rest.chars().take_while(|c| *c == '0').count()
-        }
-        Some(_) | None => 0,
-    }
-}
-
-/// Returns a label that keeps the zeros at the end of a code such as `1.10`, if `value` has any
-/// when it is shown with this many decimal `places`.
-pub(super) fn with_decimals(value: f64, places: usize) -> Option<Label> {
-    if places == 0 || places > FORMAT_BYTES_MAX || value < 0.0 {
-        return None;
-    }
-
-    let text = format!("{value:.places$}");
-    if !text.ends_with('0') || text.parse() != Ok(value) {
-        return None;
-    }
-    Some(Label::without_unit(text))
-}
-
-/// Returns `value` with all its zeros, if `format` is like `0000.00` and does not round it.
-fn account_number(format: &str, value: f64) -> Option<String> {
-    let (whole, fraction) = format.split_once('.')?;
-    let has_only_zeros = whole.chars().chain(fraction.chars()).all(|c| c == '0');
-    if !has_only_zeros || whole.len() < 2 || format.len() > FORMAT_BYTES_MAX || value < 0.0 {
-        return None;
-    }
-
-    let width = format.len();
-    let places = fraction.len();
-    let text = format!("{value:0width$.places$}");
-    (places > 0 && text.parse() == Ok(value)).then_some(text)
-}
-
-/// Returns what `format` shows around `value`, as `[$€-407]0.00` and `0.00 "Cr"` do.
-fn affixes(format: &str, value: f64) -> Affixes {
-    let mut found = Affixes::default();
-    let mut literal = String::new();
-    let mut is_in_fraction = false;
-    let mut chars = section_for(format, value).unwrap_or_default().chars();
-    while let Some(mut c) = chars.next() {
-        if matches!(c, 'G' | 'g')
-            && let Some((word, rest)) = chars.as_str().split_at_checked("eneral".len())
-            && word.eq_ignore_ascii_case("eneral")
-        {
-            chars = rest.chars();
-            c = '#';
-        }
-
-        match c {
-            '[' => {
-                let inside = String::from_iter(chars.by_ref().take_while(|c| *c != ']'));
-                if let Some(tag) = inside.strip_prefix('$')
-                    && let (symbol, locale) = tag.split_once('-').unwrap_or((tag, ""))
-                    && !symbol.is_empty()
-                {
-                    let (name, locale) = currency_in(symbol.trim(), locale);
-                    literal += name;
-                    found.locale = locale;
-                }
-            }
-            '_' | '*' => _ = chars.next(),
-            'E' | 'e' if chars.as_str().starts_with(['+', '-']) => {
-                chars.next();
-                is_in_fraction = false;
-            }
-            '\\' => literal.extend(chars.next()),
-            '"' => literal.extend(chars.by_ref().take_while(|c| *c != '"')),
-            '0'..='9' | '#' | '?' => {
-                if !found.has_digits {
-                    found.before = std::mem::take(&mut literal);
-                } else if !literal.contains(char::is_alphabetic) {
-                    // It only separates groups of digits.
-                    literal.clear();
-                }
-                found.has_digits = true;
-                found.places += usize::from(is_in_fraction && c == '0');
-            }
-            // A comma that no digit follows divides by a thousand.
-            ',' if found.has_digits
-                && literal.is_empty()
-                && !chars.as_str().starts_with(['0', '#', '?']) =>
-            {
-                found.scale -= 3;
-            }
-            '.' if found.has_digits && literal.is_empty() => {
-                literal.push(c);
-                is_in_fraction = true;
-            }
-            '.' | ',' => {}
-            _ => {
-                found.is_percentage |= c == '%';
-                literal.push(c);
-            }
-        }
-    }
-
-    found.after = literal;
-    found
-}
-
 /// Returns whether `section` has no condition such as `[<=99999]`, or one that `value` meets.
 fn applies(section: &str, value: f64) -> bool {
     let mut brackets = section.split('[').skip(1);
@@ -251,80 +111,214 @@ fn applies(section: &str, value: f64) -> bool {
     })
 }
 
-/// One character of the format for an id.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
-    /// The place of a digit, which shows a zero if the number is too short.
-    Zero,
-    /// The place of a digit, which stays empty if the number is too short.
-    Optional,
-    Literal(char),
+/// A section of a format.
+#[derive(Default)]
+struct Picture {
+    before: String,
+    /// The places of the whole number, with the literal text between them. A place is `None`.
+    whole: Vec<Option<char>>,
+    /// How many digits are always shown before the decimal sign, and after it.
+    width: usize,
+    places: Option<usize>,
+    after: String,
+    is_percentage: bool,
 }
 
-impl Part {
-    fn is_place(self) -> bool {
-        matches!(self, Self::Zero | Self::Optional)
-    }
-}
-
-/// Returns `digits` as they are shown, if `format` pads them with zeros like `"R-"0000`, or
-/// divides them like `###-####`.
-pub(super) fn padded(digits: &str, format: &str) -> Option<String> {
-    if !is_digits(digits) || format.len() > FORMAT_BYTES_MAX {
-        return None;
-    }
-
-    let value = digits.parse().ok()?;
-    let section = section_for(format, value)?;
-    if section.split("[$").skip(1).any(|tag| !tag.starts_with('-')) {
-        return None;
-    }
-
-    let parts = parts_of(section)?;
-    let first_place = parts.iter().position(|part| part.is_place())?;
-    let last_place = parts.iter().rposition(|part| part.is_place())?;
-
-    // In a format such as `0#########`, the first zero makes every later place show a digit.
-    let from_zero = parts.iter().skip_while(|part| **part != Part::Zero);
-    let width = from_zero.filter(|part| part.is_place()).count();
-    let is_divided = parts[first_place..last_place]
-        .iter()
-        .any(|part| matches!(part, Part::Literal(c) if !GROUPING.contains(c)));
-    if width < 2 && !is_divided && parts[0] != Part::Literal('0') {
-        return None;
+impl Picture {
+    /// Parses `section`, unless it shows an exponent or a vulgar fraction.
+    fn of(section: &str) -> Option<Self> {
+        let section = section.replace("General", "#").replace("GENERAL", "#");
+        let mut found = Self::default();
+        let mut literal = String::new();
+        let mut chars = section.chars();
+        while let Some(c) = chars.next() {
+            match c {
+                '[' => {
+                    let inside = String::from_iter(chars.by_ref().take_while(|c| *c != ']'));
+                    literal += inside.strip_prefix('$').map_or("", currency_of);
+                }
+                '_' | '*' => _ = chars.next(),
+                '\\' => literal.extend(chars.next()),
+                '"' => literal.extend(chars.by_ref().take_while(|c| *c != '"')),
+                'E' | 'e' if chars.as_str().starts_with(['+', '-']) => return None,
+                '/' if section.contains('?') => return None,
+                '.' if literal.is_empty() => found.places = found.places.or(Some(0)),
+                ',' => {}
+                '0' | '#' | '?' | '@' => found.add_place(c == '0', std::mem::take(&mut literal)),
+                _ => {
+                    found.is_percentage |= c == '%';
+                    literal.push(c);
+                }
+            }
+        }
+        found.after = literal;
+        Some(found)
     }
 
-    // The places are filled from the right, and the first one takes all digits that remain.
-    let padded = format!("{digits:0>width$}");
-    let mut rest = padded.chars().rev();
-    let mut reversed = String::new();
-    for (index, part) in parts.iter().enumerate().rev() {
-        if let Part::Literal(literal) = part {
-            reversed.push(*literal);
-        } else if index == first_place {
-            reversed.extend(rest.by_ref());
+    /// Adds the place of a digit, which follows the `literal` text.
+    fn add_place(&mut self, is_zero: bool, literal: String) {
+        if let Some(places) = &mut self.places {
+            *places += usize::from(is_zero);
+            return;
+        }
+
+        if self.whole.is_empty() {
+            self.before = literal;
         } else {
-            reversed.extend(rest.next());
+            self.whole.extend(literal.chars().map(Some));
+        }
+        self.whole.push(None);
+        // In a format such as `0#########`, the first zero makes every later place show a digit.
+        self.width += usize::from(is_zero || self.width > 0);
+    }
+
+    /// Returns whether it shows a whole number as an id, as `"R-"0000` and `###-####` do.
+    fn is_id(&self) -> bool {
+        let is_divided = self.whole.iter().flatten().any(|c| !GROUPING.contains(c));
+        let has_unit = [&self.before, &self.after]
+            .iter()
+            .any(|side| is_currency(side.trim()));
+        let is_padded = self.width > 1 || self.before.starts_with('0');
+        (is_divided || is_padded) && self.places.is_none() && !has_unit && !self.is_percentage
+    }
+
+    /// Fills the places from the right. The first one takes all digits that remain.
+    fn id(&self, digits: &str) -> String {
+        let padded = format!("{digits:0>width$}", width = self.width);
+        let mut rest = padded.chars().rev();
+        let mut reversed = String::new();
+        for part in self.whole.iter().rev() {
+            reversed.extend(part.or_else(|| rest.next()));
+        }
+        reversed.extend(rest);
+        let middle = String::from_iter(reversed.chars().rev());
+        [self.before.as_str(), &middle, &self.after].concat()
+    }
+
+    /// Returns the label of `value`, whose digits it pads but never rounds.
+    fn label(&self, value: f64) -> Label {
+        let scale = if self.is_percentage { 100.0 } else { 1.0 };
+        let digits = Cell::of_number(value.abs() * scale).text;
+        let (whole, fraction) = digits.split_once('.').unwrap_or((digits.as_str(), ""));
+        let places = self.places.unwrap_or(0).max(fraction.len());
+        let point = if places == 0 { "" } else { "." };
+        let Self {
+            before,
+            after,
+            width,
+            ..
+        } = self;
+
+        let around = format!("{before} {after}");
+        let is_gap = |c: char| {
+            c.is_whitespace() || MINUS_SIGNS.contains(&c) || "+()\u{200e}\u{200f}".contains(c)
+        };
+        let words = around
+            .split(is_gap)
+            .filter(|word| !word.trim_matches(['.', ',']).is_empty());
+        let mut unit = Vec::from_iter(words).join(" ");
+        let is_amount = unit.is_empty() || is_currency(&unit) || self.is_percentage && unit == "%";
+
+        // The dash in `5,-` stands for the cents, and the one in `R-5` is a hyphen.
+        let has_cents_dash = after.starts_with(['.', ',']) || self.places == Some(0);
+        let has_minus = around.contains(MINUS_SIGNS) && !has_cents_dash || around.contains('(');
+        let looks_negative = is_amount && has_minus;
+        let is_negated = looks_negative && value > 0.0;
+        if self.is_percentage {
+            unit += " as a fraction";
+        }
+        if is_negated {
+            unit += " negated";
+        }
+
+        let sign = if value < 0.0 && !looks_negative {
+            "-"
+        } else {
+            ""
+        };
+        let text = format!("{sign}{before}{whole:0>width$}{point}{fraction:0<places$}{after}");
+        Label {
+            text: text.trim().to_owned(),
+            unit,
+            is_optional: is_amount && !is_negated,
         }
     }
-    Some(reversed.chars().rev().collect())
 }
 
-/// Returns the parts of `section`, unless it has more than places of digits and literal text.
-fn parts_of(section: &str) -> Option<Vec<Part>> {
-    let mut parts = Vec::new();
-    let mut chars = section.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '0' => parts.push(Part::Zero),
-            '#' => parts.push(Part::Optional),
-            '-' | '+' | ' ' | '(' | ')' => parts.push(Part::Literal(c)),
-            '_' | '*' => _ = chars.next(),
-            '[' => _ = chars.find(|c| *c == ']'),
-            '\\' => parts.push(Part::Literal(chars.next()?)),
-            '"' => parts.extend(chars.by_ref().take_while(|c| *c != '"').map(Part::Literal)),
-            _ => return None,
-        }
+/// Adds what the `format` of an `.xlsx` workbook shows to the number in `cell`.
+pub(super) fn apply(format: &str, mut cell: Cell) -> Cell {
+    let Ok(value) = cell.text.parse() else {
+        return cell;
+    };
+    let Some(picture) = section_for(format, value).and_then(Picture::of) else {
+        return cell;
+    };
+
+    if picture.is_id() && cell.origin == Origin::Number && is_digits(&cell.text) {
+        return Cell::new(picture.id(&cell.text), Origin::Text);
     }
-    Some(parts)
+    // A word such as `nil` in place of a zero is not a unit.
+    if value != 0.0 || !picture.whole.is_empty() {
+        cell.label = Some(picture.label(value)).filter(|label| label.text != cell.text);
+    }
+    cell
+}
+
+/// Returns the cell of an `.ods` workbook, which has the text that is `shown` in place of a format.
+pub(super) fn of_shown(
+    value: f64,
+    shown: &str,
+    currency: Option<String>,
+    is_percentage: bool,
+) -> Cell {
+    let mut cell = Cell::of_number(value);
+    if matches!(cell.text.as_str(), "0" | "1")
+        && let Some(word) = words::local_boolean(shown)
+    {
+        return Cell::new(word, Origin::Bare);
+    }
+
+    let is_digit = |c: char| c.is_ascii_digit();
+    let (Some(start), Some(last)) = (shown.find(is_digit), shown.rfind(is_digit)) else {
+        return cell;
+    };
+    let middle = &shown[start..=last];
+    let amount = Amount::split(middle);
+    let readings = ['.', ','].map(|decimal| amount.as_ref()?.to_json(decimal));
+    let exact = readings
+        .iter()
+        .flatten()
+        .find(|number| number.parse() == Ok(value.abs()));
+
+    // An id has all digits of the number, but more of them or other separators.
+    let has_digits = shown.replace(|c| !is_digit(c), "").contains(&cell.text);
+    let is_id = has_leading_zero(middle) || exact.is_none() && !middle.starts_with('0');
+    let is_plain = cell.origin == Origin::Number && currency.is_none() && !is_percentage;
+    if is_plain && has_digits && is_id && !middle.contains('E') {
+        return Cell::new(shown, Origin::Text);
+    }
+
+    let mut picture = Picture {
+        before: shown[..start].to_owned(),
+        width: if has_leading_zero(middle) {
+            middle.find(|c| !is_digit(c)).unwrap_or(0)
+        } else {
+            0
+        },
+        places: exact.and_then(|number| Some(number.split_once('.')?.1.len())),
+        after: shown[last + 1..].to_owned(),
+        is_percentage,
+        ..Picture::default()
+    };
+    if let Some(code) = currency {
+        for side in [&mut picture.before, &mut picture.after] {
+            let symbol = side.trim_matches(|c: char| c.is_whitespace() || "-−()".contains(c));
+            if is_currency(symbol) {
+                *side = side.replace(symbol, "");
+            }
+        }
+        picture.after = format!("{} {code}", picture.after.trim_end());
+    }
+    cell.label = Some(picture.label(value)).filter(|label| label.text != cell.text);
+    cell
 }

@@ -25,7 +25,7 @@ pub(super) struct Formulas {
 }
 
 pub(super) fn is_subtotal(formula: &str) -> bool {
-    formula.contains("SUBTOTAL(")
+    formula.contains("SUBTOTAL(") || formula.contains("SUM(")
 }
 
 impl Formulas {

@@ -1,66 +1,106 @@
-//! Reads one sheet of an `.xlsx` or `.ods` workbook into a temporary file of rows.
+//! Reads one sheet of an `.xlsx` or `.ods` workbook as rows.
 //!
-//! `calamine` parses the workbook, but it allocates whatever the file asks for, and a file of a few
-//! kilobytes can ask for gigabytes. So `archive` first unpacks every part without keeping it, and
-//! `outline` adds up the repeated cells of an `.ods` file. `xlsx` and `ods` then pass the cells to
-//! `sheet`.
+//! A file of a few kilobytes can make a parser allocate gigabytes, in more ways than anybody can
+//! list. So a `child` process unpacks the workbook under limits that the operating system enforces,
+//! and sends back only the rows. In it, `xlsx` and `ods` pass the cells to `sheet`.
 //!
 //! Invariants:
-//! - A workbook that would exceed the bound is refused before `calamine` allocates its cells.
-//!   Tested by `a_small_file_that_unpacks_to_a_huge_one_is_refused`.
+//! - No workbook makes the importing process hold more than the bound on its rows. Tested by
+//!   `a_small_file_that_expands_to_huge_rows_is_refused`.
 
-mod affixes;
 mod archive;
 mod cell;
+mod child;
 mod format;
 mod formulas;
 mod ods;
-mod outline;
 mod sheet;
 #[cfg(test)]
 mod tests;
 mod xlsx;
 
 use std::fmt::Display;
-use std::io::{Read, Seek};
+use std::io::{BufRead, BufReader, Read, Seek, Write};
 
-use calamine::{SheetType, SheetVisible};
+use serde::{Deserialize, Serialize};
+use tempfile::SpooledTempFile;
 use zip::ZipArchive;
 
-pub(crate) use self::sheet::Sheet;
+pub use self::child::unpack_if_child;
+use self::sheet::Output;
 use crate::error::{Error, Problem, shown};
+use crate::options::Options;
+use crate::row::{Row, Rows};
 
-/// Bounds the unpacked parts of a workbook, and also the cells that they expand to. It allows about
-/// ten million cells in `.xlsx`, and two million in `.ods`. Tests use less, to be fast.
-const UNPACKED_BYTES_MAX: u64 = if cfg!(test) { 4 << 20 } else { 512 << 20 };
+/// The rows that stay in memory. A desk allows no more, so they never reach its disk.
+const HELD_BYTES_MAX: usize = 64 << 20;
+/// The bound on the rows of a workbook that is unpacked without a child process.
+const TEST_ROWS_BYTES_MAX: u64 = 4 << 20;
 /// How many sheets are searched for the only one with data, and are listed in a message.
 const SHEETS_MAX: usize = 20;
 
-const HIDDEN_NOTE: &str = "the workbook has hidden rows or columns, which are read like the others";
-
-/// What remains of [`UNPACKED_BYTES_MAX`].
-struct Budget {
-    bytes: u64,
+/// The reason why a workbook cannot be read.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Fault {
+    #[error("this is not a readable .xlsx or .ods workbook: {reason}")]
+    Damaged { reason: String },
+    #[error("the workbook needs too much memory or time when it is unpacked")]
+    Large,
+    #[error("the workbook has several sheets: {found}")]
+    SeveralSheets { found: String },
+    #[error("no sheet is named {name}. The sheets are: {found}")]
+    NoSheet { name: String, found: String },
 }
 
-impl Budget {
-    fn new() -> Self {
-        Self {
-            bytes: UNPACKED_BYTES_MAX,
+fn damaged(reason: impl Display) -> Fault {
+    let reason = shown(&reason.to_string());
+    Fault::Damaged { reason }
+}
+
+/// The rows of a sheet, each as a line of JSON.
+pub(crate) struct Sheet {
+    rows: BufReader<SpooledTempFile>,
+    line: String,
+}
+
+impl Sheet {
+    /// Reads the sheet of the layout, or else the only one. Assumptions are added to `notes`.
+    pub(crate) fn of(
+        input: impl Read + Seek,
+        options: &Options,
+        notes: &mut Vec<String>,
+    ) -> Result<Self, Error> {
+        let wanted = options.layout.sheet.as_deref();
+        let mut rows = SpooledTempFile::new(HELD_BYTES_MAX);
+        let unpacked = match options.workbook_mib_max {
+            Some(mib_max) => child::unpack(input, wanted, mib_max, &mut rows)?,
+            None => unpack(input, wanted, TEST_ROWS_BYTES_MAX, &mut rows),
+        };
+        notes.extend(unpacked.map_err(Problem::Workbook)?);
+
+        let sheet = Self {
+            rows: BufReader::new(rows),
+            line: String::new(),
+        };
+        Ok(sheet.rewound()?)
+    }
+
+    pub(crate) fn rewound(mut self) -> std::io::Result<Self> {
+        self.rows.rewind()?;
+        Ok(self)
+    }
+}
+
+impl Rows for Sheet {
+    fn read(&mut self, row: &mut Row) -> Result<bool, Error> {
+        self.line.clear();
+        if self.rows.read_line(&mut self.line)? == 0 {
+            return Ok(false);
         }
+        *row = serde_json::from_str(&self.line).map_err(std::io::Error::from)?;
+        Ok(true)
     }
-
-    fn spend(&mut self, bytes: u64) -> Result<(), Problem> {
-        let mebibytes = UNPACKED_BYTES_MAX >> 20;
-        let left = self.bytes.checked_sub(bytes);
-        self.bytes = left.ok_or(Problem::LargeWorkbook { mebibytes })?;
-        Ok(())
-    }
-}
-
-fn damaged(reason: impl Display) -> Problem {
-    let reason = reason.to_string();
-    Problem::DamagedWorkbook { reason }
 }
 
 /// Returns whether `input` is a workbook, and rewinds it.
@@ -70,76 +110,75 @@ pub(crate) fn recognise(input: &mut (impl Read + Seek)) -> Result<bool, Error> {
     input.rewind()?;
 
     if start == b"\xd0\xcf\x11\xe0" {
-        return Err(Problem::OldWorkbook.into());
+        let reason = "it is an .xls workbook, or has a password".into();
+        return Err(Problem::Workbook(Fault::Damaged { reason }).into());
     }
     Ok(start == b"PK\x03\x04")
 }
 
-/// Reads the sheet that is `wanted`, or else the only one. Assumptions are added to `notes`.
-pub(crate) fn read(
+/// Writes the `rows` of the sheet that is `wanted`, and returns the notes about it.
+fn unpack(
     mut input: impl Read + Seek,
     wanted: Option<&str>,
-    notes: &mut Vec<String>,
-) -> Result<Sheet, Error> {
+    bytes_max: u64,
+    rows: &mut dyn Write,
+) -> Result<Vec<String>, Fault> {
     let mut zip = ZipArchive::new(&mut input).map_err(damaged)?;
-    let contents = archive::measure(&mut zip)?;
+    let contents = archive::scan(&mut zip)?;
+    let mut notes = Vec::new();
     if contents.has_hidden_cells {
-        notes.push(HIDDEN_NOTE.into());
+        notes
+            .push("the workbook has hidden rows or columns, which are read like the others".into());
     }
 
-    if zip.index_for_name(outline::PART).is_none() {
-        input.rewind()?;
-        return xlsx::read(input, wanted, &contents, notes);
+    let output = Output {
+        rows,
+        bytes_left: bytes_max,
+    };
+    if zip.index_for_name(ods::PART).is_some() {
+        let content = zip.by_name(ods::PART).map_err(damaged)?;
+        ods::read(content, wanted, &contents, output, &mut notes)?;
+    } else {
+        input.rewind().map_err(damaged)?;
+        xlsx::read(input, wanted, &contents, output, &mut notes)?;
     }
-
-    let outlines = outline::read(zip.by_name(outline::PART).map_err(damaged)?)?;
-    input.rewind()?;
-    ods::read(input, outlines, wanted, &contents, notes)
+    Ok(notes)
 }
 
-/// Returns the name of the sheet that is `wanted`, or of the only visible one that `has_data`.
+/// Returns the index of the sheet that is `wanted`, or of the only one that `shows_data`.
 fn choose(
-    sheets: &[calamine::Sheet],
+    names: &[&str],
     wanted: Option<&str>,
-    mut has_data: impl FnMut(&str) -> Result<bool, Problem>,
+    mut shows_data: impl FnMut(usize) -> Result<bool, Fault>,
     notes: &mut Vec<String>,
-) -> Result<String, Problem> {
-    let names = sheets.iter().map(|sheet| &sheet.name);
-    let listed = names.clone().take(SHEETS_MAX).map(|name| shown(name));
+) -> Result<usize, Fault> {
+    let listed = names.iter().take(SHEETS_MAX).map(|name| shown(name));
     let found = Vec::from_iter(listed).join(", ");
 
     if let Some(wanted) = wanted {
         let lower = wanted.to_lowercase();
-        let named = names.clone().find(|name| name.to_lowercase() == lower);
-        let numbered = || {
-            names
-                .clone()
-                .nth(wanted.parse::<usize>().ok()?.checked_sub(1)?)
-        };
-        let name = wanted.to_owned();
-        let chosen = named.or_else(numbered).cloned();
-        return chosen.ok_or(Problem::NoSheet { name, found });
+        let named = names.iter().position(|name| name.to_lowercase() == lower);
+        let numbered = (0..names.len()).find(|index| wanted.parse() == Ok(index + 1));
+        let name = shown(wanted);
+        return named.or(numbered).ok_or(Fault::NoSheet { name, found });
     }
 
-    if sheets.len() > SHEETS_MAX {
-        return Err(Problem::SeveralSheets { found });
+    match names.len() {
+        0 => return Err(damaged("it has no sheet")),
+        1 => return Ok(0),
+        2..=SHEETS_MAX => {}
+        _ => return Err(Fault::SeveralSheets { found }),
     }
     let mut candidates = Vec::new();
-    for sheet in sheets {
-        let is_shown = sheet.typ == SheetType::WorkSheet && sheet.visible == SheetVisible::Visible;
-        if is_shown && has_data(&sheet.name)? {
-            candidates.push(&sheet.name);
+    for index in 0..names.len() {
+        if shows_data(index)? {
+            candidates.push(index);
         }
     }
 
-    match candidates[..] {
-        [] if sheets.len() <= 1 => Err(Problem::Empty),
-        [name] => {
-            if sheets.len() > 1 {
-                notes.push(format!("only the sheet {} is read", shown(name)));
-            }
-            Ok(name.clone())
-        }
-        _ => Err(Problem::SeveralSheets { found }),
-    }
+    let [index] = candidates[..] else {
+        return Err(Fault::SeveralSheets { found });
+    };
+    notes.push(format!("only the sheet {} is read", shown(names[index])));
+    Ok(index)
 }

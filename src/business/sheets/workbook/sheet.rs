@@ -1,49 +1,39 @@
-//! Collects the cells of a sheet into rows, and holds those in a temporary file.
+//! Collects the cells of a sheet into rows.
 //!
 //! A merged cell belongs to its first column, and is repeated in each of its rows that has other
 //! content. For example, a customer's name that spans three invoices belongs to all three.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Seek};
+use std::io::Write;
 
 use calamine::Dimensions;
 
 use super::cell::Cell;
-use super::{Budget, damaged};
-use crate::error::{Error, Problem};
-use crate::row::{Origin, Row, Rows};
+use super::{Fault, damaged};
+use crate::row::{Origin, Row};
 use crate::text::ROW_BYTES_MAX;
 
 /// The number of columns in a sheet of Excel or LibreOffice Calc.
 const COLUMNS_MAX: u32 = 16_384;
 
-/// The rows of a sheet.
-pub(crate) struct Sheet {
-    file: BufReader<File>,
+/// Takes the rows, each as a line of JSON.
+pub(super) struct Output<'a> {
+    pub(super) rows: &'a mut dyn Write,
+    pub(super) bytes_left: u64,
 }
 
-impl Sheet {
-    pub(crate) fn rewind(&mut self) -> io::Result<()> {
-        self.file.rewind()
+impl Output<'_> {
+    fn spend(&mut self, bytes: usize) -> Result<(), Fault> {
+        let left = self.bytes_left.checked_sub(bytes as u64);
+        self.bytes_left = left.ok_or(Fault::Large)?;
+        Ok(())
     }
 }
 
-impl Rows for Sheet {
-    fn read(&mut self, row: &mut Row) -> Result<bool, Error> {
-        if self.file.fill_buf()?.is_empty() {
-            return Ok(false);
-        }
-        row.load(&mut self.file)?;
-        Ok(true)
-    }
-}
-
-/// Creates a [`Sheet`] from cells that arrive row by row.
-pub(super) struct Builder {
-    file: BufWriter<File>,
-    budget: Budget,
+/// Creates rows from cells that arrive row by row.
+pub(super) struct Builder<'a> {
+    output: Output<'a>,
     /// The index of the current row, its cells, and the length of their text.
     index: u32,
     cells: BTreeMap<u32, Cell>,
@@ -54,25 +44,24 @@ pub(super) struct Builder {
     started: Vec<(Dimensions, Option<Cell>)>,
 }
 
-impl Builder {
-    pub(super) fn new(mut merged: Vec<Dimensions>) -> io::Result<Self> {
+impl<'a> Builder<'a> {
+    pub(super) fn new(mut merged: Vec<Dimensions>, output: Output<'a>) -> Self {
         merged.retain(|area| area.start.1 <= area.end.1 && area.start.1 < COLUMNS_MAX);
         merged.sort_by_key(|area| Reverse(area.start));
-        Ok(Self {
-            file: BufWriter::new(tempfile::tempfile()?),
-            budget: Budget::new(),
+        Self {
+            output,
             index: 0,
             cells: BTreeMap::new(),
             text_bytes: 0,
             coming: merged,
             started: Vec::new(),
-        })
+        }
     }
 
     /// Adds the cell in a row and a column, which count from 0.
-    pub(super) fn push(&mut self, (index, column): (u32, u32), cell: Cell) -> Result<(), Error> {
+    pub(super) fn push(&mut self, (index, column): (u32, u32), cell: Cell) -> Result<(), Fault> {
         if index < self.index || column >= COLUMNS_MAX {
-            return Err(damaged("a cell is out of place").into());
+            return Err(damaged("a cell is out of place"));
         }
         if index > self.index {
             self.end_row()?;
@@ -81,50 +70,44 @@ impl Builder {
         self.insert(column, cell)
     }
 
-    pub(super) fn finish(mut self) -> Result<Sheet, Error> {
-        self.end_row()?;
-        let mut file = self.file.into_inner().map_err(io::Error::from)?;
-        file.rewind()?;
-        let file = BufReader::new(file);
-        Ok(Sheet { file })
-    }
-
-    fn line(&self) -> u64 {
-        u64::from(self.index) + 1
+    pub(super) fn finish(mut self) -> Result<(), Fault> {
+        self.end_row()
     }
 
     /// Counts the text as it arrives, because any number of cells can refer to one long string.
-    fn insert(&mut self, column: u32, cell: Cell) -> Result<(), Error> {
-        self.text_bytes += cell.text.len();
+    fn insert(&mut self, column: u32, cell: Cell) -> Result<(), Fault> {
+        self.text_bytes +=
+            cell.text.len() + cell.label.as_ref().map_or(0, |label| label.text.len());
         if self.text_bytes > ROW_BYTES_MAX {
-            return Err(Problem::LongRow.at(self.line()));
+            return Err(Fault::Large);
         }
         self.cells.insert(column, cell);
         Ok(())
     }
 
-    fn end_row(&mut self) -> Result<(), Error> {
+    fn end_row(&mut self) -> Result<(), Fault> {
         self.apply_merges()?;
 
         let mut row = Row::default();
-        row.begin(self.line());
+        row.begin(u64::from(self.index) + 1);
         for (column, cell) in std::mem::take(&mut self.cells) {
             while row.cell_count() < column as usize {
-                row.end_cell(Origin::Bare);
+                row.push("", Origin::Bare);
             }
-            row.push(&cell.text);
-            row.end_cell(cell.origin);
+            row.push(&cell.text, cell.origin);
             if let Some(label) = cell.label {
                 row.labels.insert(column as usize, label);
             }
         }
         self.text_bytes = 0;
 
-        let bytes = row.save(&mut self.file)?;
-        Ok(self.budget.spend(bytes as u64)?)
+        let mut line = serde_json::to_vec(&row).map_err(damaged)?;
+        line.push(b'\n');
+        self.output.spend(line.len())?;
+        self.output.rows.write_all(&line).map_err(damaged)
     }
 
-    fn apply_merges(&mut self) -> Result<(), Error> {
+    fn apply_merges(&mut self) -> Result<(), Fault> {
         let index = self.index;
         while let Some(area) = self.coming.pop_if(|area| area.start.0 <= index) {
             self.started.push((area, None));
@@ -133,7 +116,7 @@ impl Builder {
 
         // Overlapping areas could otherwise make every row arbitrarily slow.
         let work = self.started.len() * size_of::<Dimensions>();
-        self.budget.spend(work as u64)?;
+        self.output.spend(work)?;
 
         // The cells under a merged one can have content that nobody sees.
         let mut started = std::mem::take(&mut self.started);

@@ -4,17 +4,15 @@ use std::io::{Read, Seek};
 use std::ops::RangeInclusive;
 
 use calamine::{
-    Data, DataRef, ExcelDateTime, ExcelDateTimeType, NumberFormat, Reader, Xlsx,
-    XlsxFormulaMetadata,
+    Data, DataRef, ExcelDateTime, ExcelDateTimeType, NumberFormat, Reader, SheetType, SheetVisible,
+    Xlsx, XlsxFormulaMetadata,
 };
 
 use super::archive::Contents;
 use super::cell::Cell;
 use super::formulas::{Formulas, is_subtotal};
-use super::sheet::{Builder, Sheet};
-use super::{choose, damaged, format};
-use crate::error::{Error, Problem};
-use crate::row::Origin;
+use super::sheet::{Builder, Output};
+use super::{Fault, choose, damaged, format};
 
 /// The built-in formats for Thai dates and times, which `calamine` takes for those of numbers.
 const THAI_FORMATS: RangeInclusive<u32> = 71..=81;
@@ -27,21 +25,28 @@ pub(super) fn read(
     input: impl Read + Seek,
     wanted: Option<&str>,
     contents: &Contents,
+    output: Output<'_>,
     notes: &mut Vec<String>,
-) -> Result<Sheet, Error> {
+) -> Result<(), Fault> {
     let mut workbook = Xlsx::new(input).map_err(damaged)?;
     let sheets = workbook.sheets_metadata().to_vec();
-    let name = choose(&sheets, wanted, |name| has_data(&mut workbook, name), notes)?;
+    let names = Vec::from_iter(sheets.iter().map(|sheet| sheet.name.as_str()));
+    let shows_data = |index: usize| {
+        let sheet = &sheets[index];
+        let is_shown = sheet.typ == SheetType::WorkSheet && sheet.visible == SheetVisible::Visible;
+        Ok(is_shown && has_data(&mut workbook, &sheet.name)?)
+    };
+    let name = names[choose(&names, wanted, shows_data, notes)?];
 
-    let merged = workbook.merge_cells_by_sheet_name(&name).map_err(damaged)?;
+    let merged = workbook.merge_cells_by_sheet_name(name).map_err(damaged)?;
     let mut uncalculated = Vec::new();
-    let formulas = read_formulas(&mut workbook, &name, &mut uncalculated)?;
+    let formulas = read_formulas(&mut workbook, name, &mut uncalculated)?;
     uncalculated.sort_unstable();
     notes.extend(formulas.note(contents));
-    let mut builder = Builder::new(merged)?;
+    let mut builder = Builder::new(merged, output);
     let is_1904 = workbook.has_1904_epoch();
 
-    let mut cells = workbook.worksheet_cells_reader(&name).map_err(damaged)?;
+    let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some((found, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
         let position = found.get_position();
         if uncalculated.binary_search(&position).is_ok() {
@@ -59,13 +64,9 @@ pub(super) fn read(
         };
 
         if cell.origin.is_number()
-            && let Ok(value) = cell.text.parse()
             && let Some(shown) = shown
         {
-            match format::padded(&cell.text, &shown.format_code) {
-                Some(id) if cell.origin == Origin::Number => cell = Cell::new(id, Origin::Text),
-                _ => cell.label = format::label(&shown.format_code, value),
-            }
+            cell = format::apply(&shown.format_code, cell);
         }
         builder.push(position, formulas.mark(position, cell, contents))?;
     }
@@ -96,7 +97,7 @@ fn corrected_time(data: &Data, shown: &NumberFormat, is_1904: bool) -> Option<Ex
     Some(ExcelDateTime::new(days, kind, is_1904))
 }
 
-fn has_data(workbook: &mut Xlsx<impl Read + Seek>, name: &str) -> Result<bool, Problem> {
+fn has_data(workbook: &mut Xlsx<impl Read + Seek>, name: &str) -> Result<bool, Fault> {
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some(cell) = cells.next_cell().map_err(damaged)? {
         if *cell.get_value() != DataRef::Empty {
@@ -112,7 +113,7 @@ fn read_formulas(
     workbook: &mut Xlsx<impl Read + Seek>,
     name: &str,
     uncalculated: &mut Vec<(u32, u32)>,
-) -> Result<Formulas, Problem> {
+) -> Result<Formulas, Fault> {
     let mut formulas = Formulas::default();
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {

@@ -1,4 +1,4 @@
-//! The `import` command, which writes one entry for each row of a file. See `docs/use/export.md`.
+//! The `import` command, which writes one entry for each row of a file. See `docs/use/import.md`.
 
 mod report;
 
@@ -24,6 +24,9 @@ use consortium_util::text_file;
 use self::report::{Report, temporary, unreadable};
 use crate::shared::agreements::announce;
 use crate::shared::parties::party;
+
+/// The memory for unpacking a workbook, which is enough for ten million cells.
+const WORKBOOK_MIB_MAX: u64 = 2048;
 
 pub(crate) const HELP: &str = "\
 The whole file is checked before anything is written. After an interruption, run the same command
@@ -53,9 +56,13 @@ pub(crate) struct ImportArgs {
     /// Give a value to a field that has no column. Repeat it for each field.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = constant)]
     constant: Vec<(String, String)>,
-    /// The line that has the headings [default: detected].
+    /// The line that has the headings, or 0 if there are none [default: the line that names the
+    /// fields].
     #[arg(long, value_name = "LINE")]
     header_row: Option<u64>,
+    /// Skip these lines.
+    #[arg(long, value_name = "LINE", value_delimiter = ',', value_parser = lists::item::<u64>)]
+    skip: Vec<u64>,
     /// Skip these lines, and the rows that differ from them only in their amounts.
     #[arg(long, value_name = "LINE", value_delimiter = ',', value_parser = lists::item::<u64>)]
     skip_like: Vec<u64>,
@@ -66,27 +73,28 @@ pub(crate) struct ImportArgs {
     /// The name or number of the workbook's sheet [default: the only one with data].
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
-    /// Give the fields of these columns other names.
+    /// Choose the fields of these columns, which are given by their headings or numbers.
     #[arg(long, value_name = "COLUMN=FIELD", value_delimiter = ',', value_parser = new_name)]
     rename: Vec<(String, String)>,
     /// Leave these columns out of the values.
     #[arg(long, value_name = "COLUMN", value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     omit: Vec<String>,
-    /// The types of columns: text, number, integer, date, boolean or json [default: detected].
+    /// The types of columns: text, number, integer, date, boolean or json [default: the
+    /// rulebook's].
     #[arg(long, value_name = "COLUMN=TYPE", value_delimiter = ',', value_parser = column_type)]
     types: Vec<(String, Kind)>,
     /// How the file writes numbers and dates, such as en-US or de-DE.
     #[arg(long)]
     locale: Option<Locale>,
-    /// The zone of the file's times, such as Europe/Paris or +01:00 [default: UTC, unless the
+    /// The zone of the file's times, such as Europe/London or +01:00 [default: UTC, unless the
     /// rulebook has a time zone].
-    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     utc_offset: Option<Zone>,
-    /// What to do with a row that looks like a total of other rows [default: stop].
+    /// What to do with a row that may be a subtotal [default: stop].
     #[arg(long, value_enum)]
     totals: Option<Totals>,
-    /// The encoding of the file, such as windows-1250 [default: detected].
+    /// The encoding of the file, such as windows-1252 [default: UTF-8].
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
     /// What to do if a key has another value, or was deleted. An update changes only the file's
@@ -176,6 +184,7 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         // The headings find the header, even if the next file has another number of title rows.
         let mut layout = preview.layout().clone();
         layout.header_row = stated_header_row;
+        layout.skip_lines.clear();
         fs::write(path, layout.to_toml()).map_err(|error| Failure::file(path, &error))?;
         say(format!("note: the layout is saved in {}", path.display()));
     }
@@ -228,6 +237,8 @@ fn layout(args: &ImportArgs) -> Result<Layout, Failure> {
     layout.sheet = args.sheet.clone().or(layout.sheet);
     layout.header_row = args.header_row.or(layout.header_row);
     layout.utc_offset = args.utc_offset.clone().or(layout.utc_offset);
+    layout.encoding = args.encoding.or(layout.encoding);
+    layout.skip_lines.extend(&args.skip);
     layout.lines = args.lines.clone().or(layout.lines);
     layout.constants.extend(args.constant.iter().cloned());
     if let Some(locale) = args.locale {
@@ -255,7 +266,7 @@ fn reading_options(args: &ImportArgs, layout: Layout, rulebook: Option<Rulebook>
         renamed: args.rename.clone(),
         omitted: args.omit.clone(),
         allows_partial_rows: args.existing == Existing::Update,
-        encoding: args.encoding,
+        workbook_mib_max: Some(WORKBOOK_MIB_MAX),
         totals: args.totals.map(|totals| match totals {
             Totals::Stop => consortium_sheets::Totals::Stop,
             Totals::Skip => consortium_sheets::Totals::Skip,

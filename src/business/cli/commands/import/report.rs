@@ -45,6 +45,7 @@ pub(super) struct Report<'a> {
     columns: Columns,
     /// The number of written rows, once the writing has begun.
     written: Option<u64>,
+    skipped: u64,
     problems: u64,
     /// The exit code for the first problem, and the last advice that was printed.
     exit: Option<Exit>,
@@ -70,6 +71,7 @@ impl<'a> Report<'a> {
             meter: None,
             columns: Columns::default(),
             written: None,
+            skipped: 0,
             problems: 0,
             exit: None,
             advice: String::new(),
@@ -92,6 +94,12 @@ impl<'a> Report<'a> {
                 operation,
                 submitted,
             } => self.proposed = Some((operation, submitted)),
+            Event::Skipped(skipped) => {
+                self.skipped = skipped.count;
+                for note in skipped.notes {
+                    say(format!("note: {note}"));
+                }
+            }
             Event::Compared { rows } => self.advance_to(rows),
             Event::Removes { fields, undeclared } => {
                 for (name, entries) in fields {
@@ -324,7 +332,7 @@ impl<'a> Report<'a> {
 
         if self.args.dry_run {
             let writes = counts.written();
-            let rows = counts.rows;
+            let rows = counts.rows + self.skipped;
             say(format!(
                 "note: nothing was written. The import would write {writes} of {rows} rows"
             ));
@@ -336,13 +344,16 @@ impl<'a> Report<'a> {
         } else {
             "replaced"
         };
-        Output::new(self.common).document(&counts, |counts| {
+        let mut document = json!(counts);
+        document["skipped"] = self.skipped.into();
+        Output::new(self.common).document(&document, |_| {
             pairs(&[
                 ("rows", counts.rows.to_string()),
                 ("created", counts.created.to_string()),
                 (changed, counts.replaced.to_string()),
                 ("unchanged", counts.unchanged.to_string()),
                 ("kept", counts.kept.to_string()),
+                ("skipped", self.skipped.to_string()),
             ])
         })
     }

@@ -6,8 +6,11 @@
 //! of the batches derive from the preview's digest, so all attempts of one import share them.
 //! Rows that need a partner or a second person are returned as the request for an agreement.
 
+mod progress;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::ProblemCode;
@@ -23,6 +26,7 @@ use consortium_sheets::{Entry, Layout, Options, Preview, Reader, Zone};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
+pub(crate) use self::progress::{Progress, Running};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{self, ImportRow, NewReader, Removal, RowProblem, Verdict};
@@ -38,6 +42,8 @@ pub(crate) const FILE_BYTES_MAX: usize = 8 << 20;
 const ROWS_MAX: usize = 10_000;
 /// A workbook is compressed, so its values can be much larger than the file.
 const VALUES_BYTES_MAX: usize = 32 << 20;
+/// The memory for unpacking a workbook. A quarter of it is the bound on the rows.
+const WORKBOOK_MIB_MAX: u64 = 256;
 const SHOWN_MAX: usize = 100;
 const READS_AT_ONCE: usize = 16;
 /// A preview's digest begins with random bytes, so that each import has ids of its own.
@@ -56,6 +62,7 @@ pub(crate) struct Import {
     pub(crate) layout: Layout,
     pub(crate) skip_like: Vec<u64>,
     pub(crate) utc_offset: Option<Zone>,
+    pub(crate) progress: Arc<Progress>,
     /// The digest of the preview, or `None` to make one.
     pub(crate) previewed: Option<Digest>,
 }
@@ -64,8 +71,9 @@ pub(crate) struct Import {
 struct Sheet {
     rows: Vec<Entry>,
     key_columns: Vec<String>,
-    /// The reader's assumptions about the file.
+    /// The reader's assumptions about the file, and the rows that it has skipped.
     notes: Vec<String>,
+    skipped: u64,
     /// Why the other rows are invalid.
     problems: Vec<RowProblem>,
 }
@@ -88,7 +96,7 @@ impl Desk {
         let preview = preview(import, space, &book)?;
         Ok(api::ImportLayout {
             layout: json!(preview.layout()),
-            examples: preview.examples().to_vec(),
+            examples: preview.examples(),
         })
     }
 
@@ -105,6 +113,7 @@ impl Desk {
             mut rows,
             key_columns,
             mut notes,
+            skipped,
             mut problems,
         } = read(&import, space, &book)?;
         let options = procedure::Options {
@@ -134,13 +143,15 @@ impl Desk {
 
         // Reading every key is slow, so we first assume that a key which our copy lacks is new.
         // If it was deleted, or if the copy lags, the condition of its write fails.
-        let mut trial = Box::pin(self.try_rows(&rows, &judge, Some(space), &book)).await?;
+        let progress = &import.progress;
+        let mut trial =
+            Box::pin(self.try_rows(&rows, &judge, Some(space), &book, progress)).await?;
         if trial
             .rejections
             .iter()
             .any(|problem| problem.code != Code::Rule)
         {
-            trial = Box::pin(self.try_rows(&rows, &judge, None, &book)).await?;
+            trial = Box::pin(self.try_rows(&rows, &judge, None, &book, progress)).await?;
         }
 
         let Trial {
@@ -220,7 +231,7 @@ impl Desk {
             let is_repeated =
                 batches.is_empty() && previewed.0[DIGEST_MIDDLE..] == digest.0[DIGEST_MIDDLE..];
             if is_written && (previewed == digest || is_repeated) {
-                self.write_batches(batches, previewed, caller, &book)
+                self.write_batches(batches, previewed, caller, &book, progress)
                     .await?;
             } else if self.is_signed(batch_id(previewed, caller, 0)).await? {
                 return Err(Code::OutcomeUnknown.because(
@@ -258,6 +269,7 @@ impl Desk {
             replaced: count(Verdict::Replace),
             unchanged: count(Verdict::Unchanged),
             kept: count(Verdict::Keep),
+            skipped,
             problems,
             notes,
             removals: removals(&decisions),
@@ -321,12 +333,14 @@ impl Desk {
         judge: &Judge,
         copied: Option<&Space>,
         book: &Book,
+        progress: &Progress,
     ) -> Result<Trial, Problem> {
         let pending = stream::iter(rows).map(|row| self.decide_row(row, judge, copied));
         let mut pending = pending.buffered(READS_AT_ONCE);
         let mut decisions = Vec::new();
         let mut merged_bytes = 0;
         while let Some(decision) = pending.try_next().await? {
+            progress.advance(|_| ())?;
             merged_bytes += decision.merged.as_ref().map_or(0, Vec::len);
             if merged_bytes > VALUES_BYTES_MAX {
                 let message = "the records are too large together, so split the file";
@@ -335,6 +349,15 @@ impl Desk {
             decisions.push(decision);
         }
         let batches = batches(rows, &decisions);
+
+        let count = batches
+            .iter()
+            .map(|batch| batch.transaction.changes.len())
+            .sum();
+        progress.advance(|progress| {
+            progress.rows = count;
+            progress.checked = 0;
+        })?;
 
         let mut rejections = Vec::new();
         for batch in &batches {
@@ -350,6 +373,7 @@ impl Desk {
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
                 Err(problem) => rejections.push(problem),
             }
+            progress.advance(|progress| progress.checked += batch.transaction.changes.len())?;
         }
         Ok(Trial {
             decisions,
@@ -389,6 +413,7 @@ impl Desk {
         previewed: Digest,
         caller: &Caller,
         book: &Book,
+        progress: &Progress,
     ) -> Result<(), Problem> {
         let mut written = 0;
         for (index, batch) in batches.iter().enumerate() {
@@ -400,6 +425,8 @@ impl Desk {
 
             let id = batch_id(previewed, caller, index);
 
+            let advanced = progress.advance(|progress| progress.written = written);
+            advanced.map_err(stopped)?;
             self.confirm(caller).map_err(stopped)?;
             match self
                 .sign_write(batch, &caller.identity.person, id, book)
@@ -611,7 +638,7 @@ fn new_readers(decisions: &[Decision], own: &str) -> Vec<NewReader> {
 }
 
 fn with_advice(what: &str, problem: &consortium_sheets::Problem) -> String {
-    format!("{what}. To fix this, {}.", problem.advice_without_flags())
+    format!("{what}. To fix this, {}.", problem.advice(false))
 }
 
 fn unreadable(error: consortium_sheets::Error) -> Problem {
@@ -627,6 +654,7 @@ fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor
         layout: import.layout.clone(),
         skip_like: import.skip_like.clone(),
         utc_offset: import.utc_offset.clone(),
+        workbook_mib_max: Some(WORKBOOK_MIB_MAX),
         allows_partial_rows: import.existing == Existing::Update,
         has_no_flags: true,
         ..Options::default()
@@ -635,24 +663,21 @@ fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor
 }
 
 fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
-    let reader = Reader::new(preview(import, space, book)?).map_err(unreadable)?;
+    let mut reader = Reader::new(preview(import, space, book)?).map_err(unreadable)?;
     let mut notes = reader.notes().to_vec();
     let key_columns = reader.key_columns();
 
     let mut problems = Vec::new();
     let mut rows = Vec::new();
     let mut bytes = 0;
-    for found in reader {
-        let cell = found
-            .as_ref()
-            .err()
-            .and_then(consortium_sheets::Error::cell);
-        let (line, message) = match found {
+    for found in reader.by_ref() {
+        let problem = match found {
             // An export has whole keys, which can lie in a space that the caller may not write.
-            Ok(row) if !row.key.starts_with(&space.prefix) => (
-                Some(row.line),
-                format!("the key is not in '{}'", space.name),
-            ),
+            Ok(row) if !row.key.starts_with(&space.prefix) => RowProblem {
+                line: Some(row.line),
+                message: format!("the key is not in '{}'", space.name),
+                ..RowProblem::default()
+            },
             Ok(row) => {
                 bytes += row.key.len() + row.value.len();
                 rows.push(row);
@@ -664,18 +689,19 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
                 }
                 continue;
             }
-            Err(error) => (
-                error.line,
-                with_advice(&error.problem.to_string(), &error.problem),
-            ),
+            Err(error) => RowProblem {
+                line: error.line,
+                cell: error.cell(),
+                message: with_advice(&error.problem.to_string(), &error.problem),
+                may_be_subtotal: matches!(
+                    *error.problem,
+                    consortium_sheets::Problem::Subtotal { .. }
+                ),
+                ..RowProblem::default()
+            },
         };
 
-        problems.push(RowProblem {
-            line,
-            cell,
-            message,
-            ..RowProblem::default()
-        });
+        problems.push(problem);
         if problems.len() >= SHOWN_MAX {
             break;
         }
@@ -685,7 +711,9 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
         rows.iter()
             .find_map(|row| foreign_key_note(row, space, book)),
     );
+    notes.extend_from_slice(&reader.skipped().notes);
     Ok(Sheet {
+        skipped: reader.skipped().count,
         rows,
         key_columns,
         notes,
@@ -745,7 +773,7 @@ fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> RowProbl
         line: rows.iter().find(is_named).map(|row| row.line),
         key: place.key,
         field: place.field,
-        cell: None,
         message: problem.message,
+        ..RowProblem::default()
     }
 }

@@ -1,0 +1,69 @@
+//! Tells records from the rows that may be subtotals.
+
+use super::{notes, read};
+
+/// Returns a letter for each row: `r` for a record, `s` if it is skipped, and `?` if it stops.
+fn verdicts(file: &str, words: &str) -> String {
+    let file = file.replace('|', "\n");
+    let errors = read(&file, words).join("\n");
+    let notes = notes(&file, words);
+    let verdict = |line: usize| {
+        if errors.contains(&format!("line {line}: this row may be a subtotal")) {
+            '?'
+        } else if notes.contains(&format!("line {line} is skipped")) {
+            's'
+        } else {
+            'r'
+        }
+    };
+    (2..=file.lines().count()).map(verdict).collect()
+}
+
+#[test]
+fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped() {
+    for (rows, want) in [
+        ("Rent;900|Power;80|Total Energies;31|Water;7", "rrrr"),
+        ("Sales;1250|Rent;-80|Net Income;1170", "rrs"),
+        (
+            "A;1250|B;80|Carried forward;1330|Brought forward;1330|C;400",
+            "rr??r",
+        ),
+        ("A;1250,40|B;80,30|First floor;1331|C;400", "rr?r"),
+        ("A;1|B;2|East;3|C;4|D;1|West;5|Both;8", "rrsrrss"),
+        ("A;10|B;10|Wheel balance;20|C;90|Total;130", "rr?r?"),
+        ("A;10|B;20|C;70|With VAT;119", "rrr?"),
+        ("Total;30|A;10|B;20", "?rr"),
+        ("Deposit;500|Balance;500", "r?"),
+    ] {
+        let file = format!("text;amount|{rows}");
+        assert_eq!(verdicts(&file, "in=bookings/ totals=skip"), want, "{rows}");
+        assert_eq!(verdicts(&file, "in=bookings/"), want.replace('s', "?"));
+        assert_eq!(
+            verdicts(&file, "in=bookings/ totals=keep"),
+            "r".repeat(want.len())
+        );
+    }
+}
+
+#[test]
+fn an_id_or_a_date_tells_a_record_from_a_subtotal() {
+    for (rows, want) in [
+        ("1,a,50|2,b,50|3,,100", "rrr"),
+        ("A-1,a,50|A-2,b,50|Total 2026,,100|A-3,c,1", "rrsr"),
+        ("1,a,50|2,b,50|,,100|3,c,7|,,7", "rrsrs"),
+        ("1,a,50|2,b,50|Total EUR,,7", "rr?"),
+    ] {
+        let file = format!("id,name,amount|{rows}");
+        assert_eq!(verdicts(&file, "in=claims/ totals=skip"), want, "{rows}");
+    }
+
+    let file = "day,text,amount|1.3.2026,a,5|2.3.2026,b,5|3.3.2026,c,10|,Balance,20";
+    assert_eq!(verdicts(file, "in=bookings/ totals=skip"), "rrrs");
+}
+
+#[test]
+fn a_line_is_skipped_alone_or_with_the_rows_like_it() {
+    let file = "text,amount|Rent,900|Power,80|Rent,31|Water,7";
+    assert_eq!(verdicts(file, "in=bookings/ skip=2"), "srrr");
+    assert_eq!(verdicts(file, "in=bookings/ like=4"), "srsr");
+}
