@@ -145,6 +145,9 @@ test("the payer pastes the bill from a spreadsheet, and proposes the order", asy
   await user.seesInDialog(/pasted 2 lines.*Unit in line 2: “each” does not fit/s);
 
   await user.fill({ Unit: "nr" });
+  await user.paste("Quantity", "\n");
+  await user.seesInDialog(/Line 2: Quantity in Items must be a number/);
+  await user.fill({ Quantity: "2" });
   await user.seesInDialog(/Sum\s+£10,000\.00.*signature of Sparks Electrical/s);
   await assertAccessible(user, "bill");
   await user.click("Review");
@@ -213,8 +216,33 @@ test("a defect takes several photos at once, and only real images get a thumbnai
   await until("the thumbnails on the record", hasThumbnails);
   await assertAccessible(user, "defect");
   await user.click("Mark fixed");
+  await user.fill({ Operative: "Ada Lovelace" });
   await user.signAndSave();
   assert.doesNotMatch(await user.sees(/Version 2/), /Mark fixed/);
+});
+
+test("an edit keeps a name in the history, and an erasure takes it from there and from views", async () => {
+  const place = (await user.run(() => location.hash)).slice(2);
+  await user.visit("space/defects?search=Lovelace", /1 record/);
+  await user.click("Save view");
+  await user.enter("Her work");
+  await user.sees(/Her work/);
+
+  await user.visit(place, /Personal data\s+Erasable on the record's page: Operative/);
+  await user.click("Edit");
+  await user.fill({ Operative: "Nobody" });
+  await user.click("Review");
+  await user.seesInDialog(/Editing or deleting erases nothing/);
+  await user.click("Sign and save");
+  await user.sees(/Version 3.*Ada Lovelace/s);
+
+  await user.click("Erase…");
+  await user.seesInDialog(/cannot be undone.*Operative in all versions/s);
+  await assertAccessible(user, "erase");
+  await user.click("Erase for good");
+  assert.doesNotMatch(await user.sees(/Operative\s+erased/), /Lovelace|Nobody/);
+  await user.picture("erased");
+  assert.doesNotMatch(await user.visit("space/defects", /1 record/), /Her work/);
 });
 
 test("the payer certifies from the inbox with one input, using only the keyboard", async () => {
@@ -257,6 +285,16 @@ test("the order's page is its account", async () => {
   }
   await assertAccessible(user, "account");
   assert.match(await printed("account"), /£18\.75.*Flat 3.*How to verify/s);
+});
+
+test("a taken number is refused beside its field, before any rule about its totals", async () => {
+  await user.visit("space/orders", /1 record/);
+  await user.click("New record");
+  await user.fill({ Number: "E1", Title: "Alarms", Payer: "Mason", Payee: "Sparks" });
+  await user.click("Review");
+  assert.match(await user.problemBeside("Number"), /This record exists already/);
+  await user.picture("exists");
+  await user.click("Cancel");
 });
 
 test("a list adds up only what is asked for, and is saved and exported", async () => {

@@ -167,6 +167,15 @@ test("an edit changes only what was typed, and a record can be deleted", async (
   await user.click("Delete");
   await user.click("Sign and save");
   await user.sees(/This record does not exist.*Deleted/s);
+
+  await user.visit("space/notes?search=old", /No record matches/);
+  await user.click("Open a deleted record");
+  await user.click("Erase…");
+  await user.click("Erase for good");
+  await user.seesInDialog(/Nothing is erased yet.*Two people must approve/s);
+  await user.picture("erase-second");
+  await user.click("OK");
+  await user.sees(/still obsolete/);
 });
 
 test("a filter refuses a number in the notation of another country", async () => {
@@ -529,7 +538,8 @@ test("a reader sees only their spaces, and nothing that would change them", asyn
   await signIn("Auditor", "readers");
   assert.deepEqual(await user.texts("nav a"), ["Inbox", "Orders"]);
   assert.doesNotMatch(await user.visit("space/orders", /1 record/), /New record|Import/);
-  assert.doesNotMatch(await user.visit("record/orders/1", /History/), /Edit|Delete/);
+  const text = await user.visit("record/orders/1", /Your proof shows only the public fields/);
+  assert.doesNotMatch(text, /Edit|Delete/);
   await user.visit("space/notes", /you may not read it/);
 });
 

@@ -97,16 +97,9 @@ impl Desk {
     /// Fails if `terms` give a record a document that was uploaded for another space. Its pieces
     /// would be erased and closed with that space, and no partner would accept it.
     pub(crate) async fn check_places(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
-        for (key, value) in &terms.transaction.changes {
-            for found in fields::documents_in(value.as_deref().unwrap_or_default()) {
-                self.check_place(key, found, book).await?;
-            }
-        }
-        for set in &terms.sets {
-            for found in fields::documents_in(set.fields.as_bytes()) {
-                for key in &set.keys {
-                    self.check_place(key, found.clone(), book).await?;
-                }
+        for (key, value) in terms.outline().changes {
+            for found in fields::documents_in(&value.unwrap_or_default()) {
+                self.check_place(&key, found, book).await?;
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ mod bills;
 mod closed_totals;
 mod closing;
 mod computed;
+mod erasure;
 mod events;
 mod figures;
 mod mail;

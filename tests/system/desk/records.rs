@@ -3,7 +3,8 @@
 use consortium_testing::until_async;
 use serde_json::{Value, json};
 
-use super::world::{Caller, World, pack, problem, put, set, text};
+use super::erasure;
+use super::world::{Caller, RULEBOOK, World, pack, problem, put, set, text};
 
 fn keys(list: &Value) -> Vec<&str> {
     let records = list["records"].as_array().unwrap().iter();
@@ -274,8 +275,8 @@ async fn an_import_writes_what_its_preview_has_shown() {
 
 #[tokio::test]
 async fn an_erased_field_leaves_the_lists_and_the_feed() {
-    let world = World::new();
-    let desk = world.desk("alice", "");
+    let world = World::with_rulebook(&format!("{RULEBOOK}{}", erasure::SPACES));
+    let desk = world.desk("alice", "two_people = ['people']");
     let erp = desk.program("erp --write visits");
     let start = erp.get("/v1/changes").await.unwrap()["cursor"].take();
 
@@ -374,6 +375,7 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     }
 
     a_change_follows_only_the_erasures_that_its_caller_has_read(&world, &office).await;
+    erasure::callers_erase_what_their_company_may(&world, &desk).await;
 }
 
 async fn a_change_follows_only_the_erasures_that_its_caller_has_read(

@@ -52,6 +52,7 @@ const STATUSES: &str = "
     401 404 403 200 403 200 200 404 POST /v1/writes
     401 404 404 404 404 404 404 404 POST /v1/spaces/{space}/actions/{action}
     401 404 404 404 404 404 404 404 POST /v1/spaces/{space}/actions/{action}/dry-runs
+    401 404 403 403 403 403 403 404 POST /v1/spaces/{space}/erasures
     401 404 403 200 403 200 200 404 POST /v1/proposals
     401 200 200 200 200 200 200 200 GET /v1/inbox
     401 404 200 200 200 404 404 404 GET /v1/agreements/{id}
@@ -169,6 +170,7 @@ fn body_for(route: &str, id: &str) -> String {
     let body = match route.rsplit('/').next().unwrap() {
         "email" => json!({}),
         _ if route.contains("/actions/") => json!({"key": "1"}),
+        "erasures" => json!({"key": "1", "version": 1}),
         "session" => json!({"code": "unknown"}),
         "dry-runs" | "writes" => json!({"changes": changes}),
         "proposals" => json!({"changes": changes, "parties": ["bob"]}),

@@ -64,7 +64,7 @@ impl Desk {
             }
 
             let trial = async {
-                self.check_records(&terms, &book).await?;
+                Box::pin(self.check_places(&terms, &book)).await?;
                 self.try_terms(&terms, &request.parties, &book).await
             };
             self.heed(trial.await, attempt).await?;
@@ -263,7 +263,7 @@ impl Desk {
             }
 
             let terms = proposed_terms(&proposal);
-            self.heed(self.check_records(&terms, book).await, attempt)
+            self.heed(Box::pin(self.check_places(&terms, book)).await, attempt)
                 .await?;
             self.confirm_approvers(approvers)?;
             keys = self

@@ -1,11 +1,11 @@
 // @ts-check
 // The view of a space: its table, with the controls that search, filter, group and change it.
 
-import { el, nodes, soft } from "../dom.js";
+import { el, link, nodes, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { words } from "../shown.js";
 import { hasCode, inSpace, request } from "./api.js";
-import { gapsOf, labelOf } from "./cells.js";
+import { gapsOf, labelOf, recordAddress } from "./cells.js";
 import { askForColumns } from "./columns.js";
 import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
 import { askForFilter, filterChip } from "./filters.js";
@@ -318,8 +318,12 @@ class SpaceView {
     const start = mayCreate(this.space)
       ? "Add one, or drop a spreadsheet here."
       : "They appear here when a partner adds them.";
+    // No list has a deleted record, whose history somebody may need to read or erase.
+    const key = this.query.search.trim();
+    const deleted = key && link(recordAddress(this.space.name, key), "Open a deleted record");
+    const advice = ["Change the search, or remove a filter. ", deleted];
     const empty = isFiltered
-      ? emptyState("search", "No record matches", "Change the search, or remove a filter.")
+      ? emptyState("search", "No record matches", advice)
       : emptyState("table", "No records yet", start);
     const isEmpty = isWhole && found.known_count === 0;
     this.#message.replaceChildren(...nodes([isEmpty && empty]));

@@ -38,7 +38,7 @@ impl Desk {
         let mut tried = Plan::default();
         let trial = async {
             tried = self.plan(changes, caller, &book).await?;
-            self.check_records(&tried.terms, &book).await?;
+            Box::pin(self.check_places(&tried.terms, &book)).await?;
             self.try_alone(&tried.terms, &book).await?;
             let terms = self.with_filled_amounts(tried.terms.clone(), &book).await?;
             self.require_one_person(&terms, caller, &book).await
@@ -113,7 +113,7 @@ impl Desk {
         };
 
         let written = self.once(ticket, |attempt| async move {
-            let checked = self.check_records(&terms, &book).await;
+            let checked = Box::pin(self.check_places(&terms, &book)).await;
             self.heed(checked, attempt).await?;
 
             self.confirm(caller)?;

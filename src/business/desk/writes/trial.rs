@@ -55,12 +55,6 @@ impl Desk {
         Ok(plan)
     }
 
-    /// Checks what the members cannot see in the records of `terms`.
-    pub(crate) async fn check_records(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
-        Box::pin(self.check_places(terms, book)).await?;
-        Box::pin(self.check_secret_sets(terms, book)).await
-    }
-
     /// Adds `set` to `terms`, as a put if it removes an undeclared field. The ledger's set would
     /// store the null, and the client removes such a field only in a space with private fields.
     async fn add_set(&self, terms: &mut Update, set: FieldSet, book: &Book) -> Result<(), Problem> {
@@ -234,23 +228,5 @@ impl Desk {
         }
         problem.place.partners = partners.iter().map(Who::to_string).collect();
         Err(problem)
-    }
-
-    /// Checks the types of the records whose fields `terms` set, where the members cannot.
-    async fn check_secret_sets(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
-        for set in &terms.sets {
-            for key in &set.keys {
-                let Some(space) = book.space_of(key).filter(|space| !space.is_enforced()) else {
-                    continue;
-                };
-
-                // The write itself reports a record that is missing or has other values.
-                let entry = Box::pin(self.entries.read(key)).await?;
-                if let Ok(new) = set.apply(entry.value()?.map(|old| &old[..])) {
-                    check_types(space, key, &new).map_err(|problem| book.locate(problem, key))?;
-                }
-            }
-        }
-        Ok(())
     }
 }
