@@ -6,7 +6,6 @@
 //! therefore notes which of its words the records have had, and is removed once one is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
@@ -51,18 +50,6 @@ impl Kind {
         match self {
             Self::Views => Right::Read,
             Self::Layouts => Right::Replace,
-        }
-    }
-}
-
-impl FromStr for Kind {
-    type Err = Problem;
-
-    fn from_str(name: &str) -> Result<Self, Problem> {
-        match name {
-            "views" => Ok(Self::Views),
-            "layouts" => Ok(Self::Layouts),
-            _ => Err(Code::NotFound.because("only 'views' and 'layouts' can be saved")),
         }
     }
 }

@@ -49,7 +49,7 @@ impl App {
 }
 
 /// The parameters in a request's address, or in a form.
-#[derive(Default)]
+#[derive(Clone)]
 pub(crate) struct Parameters(pub(super) Vec<(String, String)>);
 
 impl Parameters {
@@ -59,19 +59,6 @@ impl Parameters {
 
     pub(crate) fn of_form(form: &[u8]) -> Self {
         Self(url::form_urlencoded::parse(form).into_owned().collect())
-    }
-
-    /// Fails for a parameter that is not `known`, because a mistyped filter would select all rows.
-    pub(crate) fn only(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
-        let parameters = Self::of(uri);
-        match parameters
-            .0
-            .iter()
-            .find(|(name, _)| !known.contains(&&**name))
-        {
-            Some((name, _)) => Err(Code::Invalid.because(format!("'{name}' is no parameter here"))),
-            None => Ok(parameters),
-        }
     }
 
     pub(crate) fn all(&self, name: &str) -> Vec<String> {

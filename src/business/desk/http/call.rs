@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 
 use super::app::{App, JSON_BYTES_MAX, Parameters, parse, read_body};
-use super::guard::{Known, text};
+use super::guard::{admit, text};
 use super::parameters::Parameter;
 use super::replies::Answer;
 use crate::access::caller::Caller;
@@ -18,6 +18,7 @@ use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::writes::journal::Ticket;
 
+#[derive(Clone)]
 pub(super) struct Call {
     pub(super) app: Arc<App>,
     pub(super) desk: Arc<Desk>,
@@ -33,14 +34,21 @@ impl FromRequestParts<Arc<App>> for Call {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let Known(caller) = Known::from_request_parts(parts, app).await?;
+        let caller = admit(app, parts).await?;
 
         let described: &&[Parameter] = parts.extensions.get().expect("a route has parameters");
         let in_query = described.iter().filter(|known| known.location == "query");
         let names = Vec::from_iter(in_query.map(|known| known.name));
-        let mut parameters = Parameters::default();
-        if !names.is_empty() {
-            parameters = Parameters::only(&parts.uri, &names)?;
+        let mut parameters = Parameters::of(&parts.uri);
+        if names.is_empty() {
+            parameters.0.clear();
+        }
+
+        // A mistyped filter would otherwise select all rows.
+        for (name, _) in &parameters.0 {
+            if !names.contains(&name.as_str()) {
+                return Err(Code::Invalid.because(format!("'{name}' is no parameter here")));
+            }
         }
 
         let in_path = RawPathParams::from_request_parts(parts, app).await;

@@ -7,7 +7,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::{Request, State};
 use axum::http::header::{self, AUTHORIZATION, COOKIE, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
@@ -47,10 +47,7 @@ const PROTECTIONS: [(HeaderName, &str); 7] = [
     ),
 ];
 
-/// The caller of a request.
-pub(crate) struct Known(pub(crate) Caller);
-
-/// Where [`Known`] leaves the caller, so that [`respond`] confirms their rights for every route.
+/// Where [`admit`] leaves the caller, so that [`respond`] confirms their rights for every route.
 type Admitted = Arc<OnceLock<Caller>>;
 
 pub(crate) async fn protect(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
@@ -117,15 +114,12 @@ pub(crate) fn is_foreign(app: &App, headers: &HeaderMap) -> bool {
     origin != app.origin && !(is_localhost && app.desk.config.url.is_none())
 }
 
-impl FromRequestParts<Arc<App>> for Known {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
-        let caller = authenticate(app, parts).await?;
-        let admitted = parts.extensions.get::<Admitted>();
-        let admitted = admitted.expect("`protect` should wrap every route");
-        Ok(Self(admitted.get_or_init(|| caller).clone()))
-    }
+/// Returns the caller of a request.
+pub(super) async fn admit(app: &App, parts: &Parts) -> Result<Caller, Problem> {
+    let caller = authenticate(app, parts).await?;
+    let admitted = parts.extensions.get::<Admitted>();
+    let admitted = admitted.expect("`protect` should wrap every route");
+    Ok(admitted.get_or_init(|| caller).clone())
 }
 
 async fn authenticate(app: &App, parts: &Parts) -> Result<Caller, Problem> {

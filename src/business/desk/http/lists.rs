@@ -1,28 +1,25 @@
 //! The routes of lists, their workbooks, and the settings that people save for them.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::{Method, Uri};
+use axum::http::Method;
 use axum::response::NoContent;
 use consortium_rulebook::Month;
 use consortium_sheets::{Locale, Zone};
 use serde_json::{Value, json};
 
-use super::app::{App, JSON_BYTES_MAX, Parameters, parse, read_body};
-use super::guard::Known;
+use super::app::{Parameters, read_json};
+use super::call::Call;
 use super::openapi::Route;
 use super::parameters::{Parameter, SPACE, in_path, optional, required};
 use super::replies::{Answer, Attachment};
 use super::transfers::send_file;
-use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api;
 use crate::listing::{ROWS_DEFAULT, Selection};
 use crate::mirror::current::Current;
 use crate::problem::{Code, Problem};
+use crate::saved::Kind;
 
 const FILTER: Parameter = optional(
     "filter",
@@ -152,10 +149,7 @@ pub(super) async fn notation(uri: Uri) -> Json<Value> {
     Json(json!({"locale": locale, "time_zone": zone, "conventions": conventions}))
 }
 
-fn selection(uri: &Uri, described: &[Parameter]) -> Result<Selection, Problem> {
-    let in_query = described.iter().filter(|known| known.location == "query");
-    let parameters = Parameters::only(uri, &Vec::from_iter(in_query.map(|known| known.name)))?;
-
+fn selection(parameters: &Parameters) -> Result<Selection, Problem> {
     let only: Option<String> = parameters.optional("only")?;
     if only.as_ref().is_some_and(|only| only != "open") {
         return Err(Code::Invalid.because("the parameter 'only' must be 'open'"));
@@ -174,167 +168,130 @@ fn selection(uri: &Uri, described: &[Parameter]) -> Result<Selection, Problem> {
     })
 }
 
-/// Lets a current copy finish loading `space`, so that no thread waits for that.
-async fn loaded(
-    app: &App,
-    current: Result<Current, Problem>,
-    space: &str,
-) -> Result<Current, Problem> {
-    let current = current?;
-    app.desk.mirror.await_spaces(current, &[space]).await;
-    Ok(current)
-}
-
-/// Reads the figures of `space` into `selection`, if the request asks for any. If the desk cannot
-/// get them, they have no values, and `current` gets the reason.
-async fn add_figures(
-    app: &App,
-    caller: &Caller,
-    space: &str,
-    uri: &Uri,
-    selection: &mut Selection,
+/// Returns what the request selects, once a `current` copy has finished loading its space, so that
+/// no thread waits for that. If the desk cannot get the figures that the request asks for, they
+/// have no values, and `current` gets the reason.
+async fn prepare(
+    call: &Call,
     current: &mut Result<Current, Problem>,
-) -> Result<(), Problem> {
-    let parameters = Parameters::of(uri);
+) -> Result<Selection, Problem> {
+    let Call {
+        desk,
+        space,
+        parameters,
+        ..
+    } = call;
+    let mut selection = selection(parameters)?;
+    if let Ok(now) = *current {
+        desk.mirror.await_spaces(now, &[space]).await;
+    }
+
     let month: Option<Month> = parameters.optional("month")?;
-    let book = app.desk.mirror.book();
+    let book = desk.mirror.book();
     let Some(declared) = book.with_figures(space) else {
         if month.is_some() {
             return Err(Code::Invalid.because("only a list of records with totals takes a month"));
         }
-        return Ok(());
+        return Ok(selection);
     };
 
     let columns = parameters.all("column");
     let is_figure = |name: &str| declared.figure(name).is_some();
     let is_named = selection.names().any(is_figure) || columns.iter().any(|name| is_figure(name));
     if !is_named && month.is_none() && parameters.optional("totals")? != Some(true) {
-        return Ok(());
+        return Ok(selection);
     }
 
-    caller.view(Right::Read, &book, space)?;
-    selection.figures = Some(app.desk.unknown_figures(month));
+    call.caller.view(Right::Read, &book, space)?;
+    selection.figures = Some(desk.unknown_figures(month));
     if let Ok(now) = *current {
-        match Box::pin(app.desk.list_figures(now, space, month)).await {
+        match Box::pin(desk.list_figures(now, space, month)).await {
             Ok(figures) => selection.figures = Some(figures),
             Err(problem) => *current = Err(problem),
         }
     }
-    Ok(())
+    Ok(selection)
 }
 
-async fn records(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer<api::Records> {
-    let mut selection = selection(&uri, OF_LIST)?;
-    let mut current = Ok(loaded(&app, app.desk.current().await, &space).await?);
-    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
-    let current = current?;
-    let list = app
+async fn records(call: Call) -> Answer<api::Records> {
+    let mut current = call.desk.current().await;
+    let selection = prepare(&call, &mut current).await?;
+    let list = call
         .desk
-        .search(move |desk| desk.list(&caller, current, &space, &selection));
+        .search(move |desk| desk.list(&call.caller, current?, &call.space, &selection));
     list.await.map(Json)
 }
 
-async fn partial_records(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Answer<api::PartialRecords> {
-    let mut selection = selection(&uri, OF_LIST)?;
-    let mut current = loaded(&app, app.desk.current_soon().await, &space).await;
-    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
-    let list = app
+async fn partial_records(call: Call) -> Answer<api::PartialRecords> {
+    let mut current = call.desk.current_soon().await;
+    let selection = prepare(&call, &mut current).await?;
+    let list = call
         .desk
-        .search(move |desk| desk.partial_list(&caller, current, &space, &selection));
+        .search(move |desk| desk.partial_list(&call.caller, current, &call.space, &selection));
     list.await.map(Json)
 }
 
-async fn workbook(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Result<Attachment, Problem> {
-    let mut selection = selection(&uri, OF_WORKBOOK)?;
-    let columns = Parameters::of(&uri).all("column");
-    let mut current = Ok(loaded(&app, app.desk.current().await, &space).await?);
-    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
-    let current = current?;
+async fn workbook(call: Call) -> Result<Attachment, Problem> {
+    let mut current = call.desk.current().await;
+    let selection = prepare(&call, &mut current).await?;
+    let columns = call.parameters.all("column");
 
-    let name = format!("{space}.xlsx");
-    let reader = caller.clone();
-    let file = app
-        .desk
-        .search(move |desk| desk.workbook(&reader, current, &space, selection, &columns));
-    send_file(&app, &caller, &name, file).await
-}
-
-async fn partial_workbook(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path(space): Path<String>,
-    uri: Uri,
-) -> Result<Attachment, Problem> {
-    let mut selection = selection(&uri, OF_WORKBOOK)?;
-    let columns = Parameters::of(&uri).all("column");
-    let mut current = loaded(&app, app.desk.current_soon().await, &space).await;
-    add_figures(&app, &caller, &space, &uri, &mut selection, &mut current).await?;
-
-    let name = format!("{space}-partial.xlsx");
-    let reader = caller.clone();
-    let file = app
-        .desk
-        .search(move |desk| desk.partial_workbook(&reader, current, &space, selection, &columns));
-    send_file(&app, &caller, &name, file).await
-}
-
-async fn saved(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path((space, kind)): Path<(String, String)>,
-) -> Answer<api::SavedItems> {
-    let items = app.desk.on_thread(async move |desk| {
-        let saved = desk.saved(&caller, &space, kind.parse()?)?;
-        desk.await_erasures(&space).await?;
-        saved.items()
+    let name = format!("{}.xlsx", call.space);
+    let reader = call.clone();
+    let file = call.desk.search(move |desk| {
+        desk.workbook(&reader.caller, current?, &reader.space, selection, &columns)
     });
-    items.await.map(Json)
+    send_file(&call, &name, file).await
 }
 
-async fn save(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path((space, kind)): Path<(String, String)>,
-    uri: Uri,
-    body: Body,
-) -> Result<NoContent, Problem> {
-    let kind = kind.parse()?;
-    app.desk.saved(&caller, &space, kind)?;
-    let name = Parameters::only(&uri, &["name"])?.required("name")?;
-    let api::SavedText { text } = parse(&read_body(body, JSON_BYTES_MAX).await?)?;
+async fn partial_workbook(call: Call) -> Result<Attachment, Problem> {
+    let mut current = call.desk.current_soon().await;
+    let selection = prepare(&call, &mut current).await?;
+    let columns = call.parameters.all("column");
+
+    let name = format!("{}-partial.xlsx", call.space);
+    let reader = call.clone();
+    let file = call.desk.search(move |desk| {
+        desk.partial_workbook(&reader.caller, current, &reader.space, selection, &columns)
+    });
+    send_file(&call, &name, file).await
+}
+
+async fn saved(call: Call) -> Answer<api::SavedItems> {
+    call.on_thread(async |call| {
+        let saved = call.desk.saved(&call.caller, &call.space, kind(&call)?)?;
+        call.desk.await_erasures(&call.space).await?;
+        saved.items()
+    })
+    .await
+}
+
+async fn save(call: Call, body: Body) -> Result<NoContent, Problem> {
+    let kind = kind(&call)?;
+    call.desk.saved(&call.caller, &call.space, kind)?;
+    let name = call.text("name")?;
+    let api::SavedText { text } = read_json(body).await?;
 
     // The body can take long enough for the caller to lose their rights.
-    app.desk.confirm(&caller)?;
-    let saving = app
-        .desk
-        .on_thread(async move |desk| desk.save_item(&caller, &space, kind, name, text).await);
+    call.desk.confirm(&call.caller)?;
+    let saving = call.desk.on_thread(async move |desk| {
+        desk.save_item(&call.caller, &call.space, kind, name, text)
+            .await
+    });
     saving.await?;
     Ok(NoContent)
 }
 
-async fn remove(
-    State(app): State<Arc<App>>,
-    Known(caller): Known,
-    Path((space, kind)): Path<(String, String)>,
-    uri: Uri,
-) -> Result<NoContent, Problem> {
-    let saved = app.desk.saved(&caller, &space, kind.parse()?)?;
-    let name: String = Parameters::only(&uri, &["name"])?.required("name")?;
-    saved.remove(&name).await?;
+async fn remove(call: Call) -> Result<NoContent, Problem> {
+    let saved = call.desk.saved(&call.caller, &call.space, kind(&call)?)?;
+    saved.remove(&call.text("name")?).await?;
     Ok(NoContent)
+}
+
+fn kind(call: &Call) -> Result<Kind, Problem> {
+    match call.text("kind")?.as_str() {
+        "views" => Ok(Kind::Views),
+        "layouts" => Ok(Kind::Layouts),
+        _ => Err(Code::NotFound.because("only 'views' and 'layouts' can be saved")),
+    }
 }

@@ -61,8 +61,6 @@ macro_rules! impl_returns {
 impl_returns!(A);
 impl_returns!(A, B);
 impl_returns!(A, B, C);
-impl_returns!(A, B, C, D);
-impl_returns!(A, B, C, D, E);
 
 impl Route {
     pub(super) fn new<H, T: 'static, A>(method: Method, path: &'static str, handler: H) -> Self

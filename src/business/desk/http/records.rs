@@ -140,7 +140,7 @@ pub(super) async fn download(call: &Call, document: Document) -> Result<Attachme
     let file = call
         .desk
         .on_thread(async move |desk| desk.download(&document).await);
-    send_file(&call.app, &call.caller, &name, file).await
+    send_file(call, &name, file).await
 }
 
 async fn changes(call: Call) -> Answer<api::Changes> {

@@ -12,7 +12,8 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::app::{App, Parameters, parse, read_body};
-use super::guard::{Known, SESSION_COOKIE, cookie, is_foreign, session_in, set_cookie, text};
+use super::call::Call;
+use super::guard::{SESSION_COOKIE, cookie, is_foreign, session_in, set_cookie, text};
 use super::replies::{Answer, SeeOther};
 use crate::access::caller::{Caller, Identity};
 use crate::access::files::Membership;
@@ -184,10 +185,14 @@ pub(super) async fn use_link(
 
     let (session, caller) = start(&app, &headers, &identity, ProviderSession::default()).await?;
     let cookie = set_cookie(&app, SESSION_COOKIE, &session.0);
-    Ok(([(SET_COOKIE, cookie)], me(State(app), Known(caller)).await?))
+    Ok(([(SET_COOKIE, cookie)], describe(&app, &caller)?))
 }
 
-pub(super) async fn me(State(app): State<Arc<App>>, Known(caller): Known) -> Answer<Me> {
+pub(super) async fn me(call: Call) -> Answer<Me> {
+    describe(&call.app, &call.caller)
+}
+
+fn describe(app: &App, caller: &Caller) -> Answer<Me> {
     let desk = &app.desk;
     let mut checks = app.health.checks(desk);
     checks.retain(|check| !matches!(check.name, "provider" | "certificate"));

@@ -9,11 +9,10 @@ use consortium_crypto::sha256;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use super::app::{App, attachment, read_body};
+use super::app::{attachment, read_body};
 use super::call::Call;
 use super::guard::text;
 use super::replies::Attachment;
-use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::problem::{Code, Problem};
 
@@ -41,12 +40,11 @@ impl AsRef<[u8]> for Transfer {
 
 /// Waits for a place among the transfers, and only then produces the `file`.
 pub(super) async fn send_file(
-    app: &App,
-    caller: &Caller,
+    call: &Call,
     name: &str,
     file: impl Future<Output = Result<Vec<u8>, Problem>>,
 ) -> Result<Attachment, Problem> {
-    let _permit = begin_transfer(app, caller).await?;
+    let _permit = begin_transfer(call).await?;
     let file = file.await?;
     Ok(attachment(
         name,
@@ -83,16 +81,16 @@ pub(super) async fn receive(
         ));
     }
 
-    let permit = begin_transfer(&call.app, &call.caller).await?;
+    let permit = begin_transfer(call).await?;
     Ok((read_body(body, bytes_max).await?, permit))
 }
 
-async fn begin_transfer(app: &App, caller: &Caller) -> Result<Permit, Problem> {
-    let id = sha256(&[b"transfer\0", caller.identity.subject.as_bytes()]);
+async fn begin_transfer(call: &Call) -> Result<Permit, Problem> {
+    let id = sha256(&[b"transfer\0", call.caller.identity.subject.as_bytes()]);
     let wait = async {
         Some(Permit {
-            _of_caller: app.desk.share(id, CALLER_TRANSFERS_MAX).await,
-            _of_desk: Arc::clone(&app.transfers).acquire_owned().await.ok()?,
+            _of_caller: call.desk.share(id, CALLER_TRANSFERS_MAX).await,
+            _of_desk: Arc::clone(&call.app.transfers).acquire_owned().await.ok()?,
         })
     };
 
