@@ -25,7 +25,7 @@ use crate::row::{Row, field_name};
 
 /// The columns of an export that is being imported.
 pub(crate) enum Export {
-    Listing(Listing),
+    Listing(Box<Listing>),
     EditedList(EditedList),
 }
 
@@ -51,7 +51,7 @@ impl Export {
         Ok(Some(
             match names.iter().position(|name| *name == stamp_name) {
                 Some(index) => Self::EditedList(EditedList::new(header, index, options)?),
-                None => Self::Listing(Listing::new(header, &names, options)?),
+                None => Self::Listing(Box::new(Listing::new(header, &names, options)?)),
             },
         ))
     }
