@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::body::Body;
-use axum::http::Method;
+use axum::http::{Method, Uri};
 use axum::response::NoContent;
 use consortium_rulebook::Month;
 use consortium_sheets::{Locale, Zone};
