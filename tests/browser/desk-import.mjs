@@ -113,7 +113,7 @@ test("a layout is corrected from its preview, and saved for the next bill", asyn
 
   await correct({ "The file writes": "en-GB" });
   await user.click("Skip rows like line 6");
-  await user.seesInDialog(/Skipped\s+2.*becomes an agreement.*line 6 is skipped.*Cable tray\s+1,?250/s);
+  await user.seesInDialog(/Skipped\s+2.*an agreement.*line 6 is skipped.*Cable tray\s+1,?250/s);
   await user.fill({ "Layout's name": "Monthly bill" });
   await user.click("Save layout");
   await user.seesInDialog(/Monthly bill/);

@@ -230,18 +230,16 @@ impl Problem {
             Self::NoWorkbook => either("remove --sheet", "remove the sheet from the layout"),
             Self::Undecodable { .. } => either(
                 "save it as UTF-8, or name its encoding, such as --encoding windows-1252",
-                "save it as \"CSV UTF-8\", or name its encoding in the layout, such as windows-1252",
+                "save it as \"CSV UTF-8\", or name its encoding, such as windows-1252",
             ),
             Self::JsonArray => either("convert it with `jq -c '.[]'`", "save the records as CSV"),
             Self::NoHeader => either(
-                "if the file has no headings, add --header-row 0 and name the columns as in --rename \
-                 1=FIELD,2=FIELD. Otherwise give their line to --header-row",
+                "if the file has no headings, add --header-row 0 and name the columns as in \
+                 --rename 1=FIELD,2=FIELD. Otherwise give their line to --header-row",
                 "state the header row in the layout, which is 0 if the file has no headings",
             ),
             Self::DataAboveHeader { header_line } => either(
-                &format!(
-                    "move the row, or skip all above the header with --header-row {header_line}"
-                ),
+                &format!("move the row, or skip it with --header-row {header_line}"),
                 "move the row, or state the header row to skip all above it",
             ),
             Self::ChangedHeader { .. } => "split the file before this line".into(),
@@ -257,9 +255,9 @@ impl Problem {
             ),
             Self::UnnamedColumn { number, .. } => either(
                 &format!(
-                    "check the row's separators and quotes, or add --rename {number}=FIELD or --omit {number}"
+                    "check the row's separators, or add --omit {number} or --rename {number}=FIELD"
                 ),
-                "check the row's separators and quotes, or choose the column's field or leave it out",
+                "check the row's separators, or choose the column's field",
             ),
             Self::UndeclaredColumn { name, .. } => either(
                 &format!(
@@ -270,8 +268,8 @@ impl Problem {
             ),
             Self::MissingField { name, .. } => either(
                 &format!(
-                    "name its column with --rename COLUMN={name}, or give it a --constant. To change \
-                     only some fields of existing records, add --existing update"
+                    "name its column with --rename COLUMN={name}, or give it a --constant. To \
+                     change only some fields of existing records, add --existing update"
                 ),
                 "choose its column, give it a value, or choose to update only the file's columns",
             ),

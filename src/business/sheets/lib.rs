@@ -2,8 +2,8 @@
 //!
 //! A [`Reader`] turns each row of a workbook, a CSV file or JSON Lines into a key and a JSON value,
 //! and a [`Writer`] writes CSV that a spreadsheet never evaluates. A [`Spool`] and a [`Sorter`]
-//! hold the entries of an import in temporary files while they are checked. `docs/use/import.md` and
-//! `docs/use/export.md` are the guides.
+//! hold the entries of an import in temporary files while they are checked. `docs/use/import.md`
+//! and `docs/use/export.md` are the guides.
 //!
 //! A [`Preview`] proposes a [`Layout`] for a table, and the reader reads only by that layout.
 //!

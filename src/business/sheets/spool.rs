@@ -130,7 +130,9 @@ fn size_of_record(entry: &Entry) -> u64 {
     let untyped_bytes = entry.untyped_value.as_ref().map_or(0, Vec::len);
     let hidden_bytes = entry.hidden_fields.join(" ").len();
     let parts_bytes = entry.key.len() + entry.value.len() + untyped_bytes + hidden_bytes;
-    (8 * size_of::<u64>() + parts_bytes + edit_bytes(entry).len()) as u64
+    // Three numbers and the lengths of five parts.
+    let fixed_bytes = size_of::<[u64; 8]>();
+    (fixed_bytes + parts_bytes + edit_bytes(entry).len()) as u64
 }
 
 fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {

@@ -97,8 +97,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::DELETE, "/v1/spaces/{space}/imports", cancel)
             .named("cancelImport", "Stop the caller's running import")
             .explained(
-                "It stops after the current batch, and then responds with 409 `cancelled`. The rows \
-                 that it has written remain.",
+                "It stops after the current batch, and then responds with 409 `cancelled`. The \
+                 rows that it has written remain.",
             )
             .parameters(&[SPACE, DIGEST]),
     ]

@@ -128,8 +128,10 @@ async function follow(path, digest, dialog, ended) {
   dialog.alert(el("div", { class: "import-progress", "aria-live": "off" }, bar, said));
 
   // The desk knows the import only once its request has arrived, so a failure is just repeated.
-  const ask = () =>
-    request(dialog.signal.aborted ? "DELETE" : "GET", path, { query: { digest } }).catch(() => null);
+  const ask = () => {
+    const method = dialog.signal.aborted ? "DELETE" : "GET";
+    return request(method, path, { query: { digest } }).catch(() => null);
+  };
   dialog.signal.addEventListener("abort", ask, { signal: ended });
   for (await pause(PROGRESS_MS); !ended.aborted; await pause(PROGRESS_MS)) {
     const { rows = 0, checked = 0, written = 0 } = (await ask()) ?? {};

@@ -1,7 +1,7 @@
 //! Unpacks a workbook in a copy of this program that has limits on its memory and its time.
 //!
 //! The child reads the whole file from its standard input, writes the rows to its standard output,
-//! and ends with the notes or the fault on its standard error. If it exceeds a limit, it dies alone.
+//! and ends with the notes or the fault on its standard error. Exceeding a limit kills it.
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Cursor, Read, Write};

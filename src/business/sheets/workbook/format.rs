@@ -1,8 +1,8 @@
 //! Finds the leading zeros and the words with which a workbook shows a number.
 //!
 //! Any word can change what a number means, as `Cr`, `TEUR` and `kg` do, so all words count as its
-//! unit. A format of `.xlsx` has sections between semicolons. In a section, `[…]` is a condition, a
-//! colour or a currency, and `_` and `*` turn the next character into padding.
+//! unit. A format of `.xlsx` has sections between semicolons. In a section, `[…]` is a condition,
+//! a colour or a currency, and `_` and `*` turn the next character into padding.
 
 use super::cell::Cell;
 use crate::amount::{Amount, MINUS_SIGNS, is_currency};
