@@ -221,7 +221,7 @@ test("a defect takes several photos at once, and only real images get a thumbnai
   assert.doesNotMatch(await user.sees(/Version 2/), /Mark fixed/);
 });
 
-test("an edit keeps a name in the history, and an erasure takes it from there and from views", async () => {
+test("an edit keeps a name, and an erasure takes it from the history and the views", async () => {
   const place = (await user.run(() => location.hash)).slice(2);
   await user.visit("space/defects?search=Lovelace", /1 record/);
   await user.click("Save view");

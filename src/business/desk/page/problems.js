@@ -39,7 +39,7 @@ export function explanationOf(problem) {
     return [labelOf(field ?? problem.field), " is now ", value, ", so review it again."];
   }
 
-  const line = problem.line && `Line ${problem.line}: `;
+  const line = problem.line !== undefined && `Line ${problem.line}: `;
   const message = inLabels(problem.message, space);
   if (!isWrittenRule(problem.message)) return [line, message];
   return [line, "It breaks the rule ", el("q", {}, message), "."];

@@ -129,7 +129,12 @@ function historyItem(space, row, before) {
     {},
     originOf(row),
     row.breach &&
-      el("p", {}, !isUnchecked(row.breach) && [tag("bad", "Breach"), " "], inLabels(row.breach, space)),
+      el(
+        "p",
+        {},
+        !isUnchecked(row.breach) && [tag("bad", "Breach"), " "],
+        inLabels(row.breach, space),
+      ),
     difference(space, row, before),
   );
 }
