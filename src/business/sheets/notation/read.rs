@@ -135,7 +135,6 @@ impl Notation {
         let decimal = self.decimal.or(self.locale.map(|locale| locale.decimal));
         let wrong = || Doubt::Not(number::example(decimal.unwrap_or('.')));
 
-        // A unit such as `m2` has digits of its own.
         let text = self.usual(cell);
         let bare = unit.and_then(|unit| text.strip_suffix(unit));
         let bare = bare.filter(|bare| bare.ends_with(|c: char| c.is_ascii_digit() || c == ' '));

@@ -34,7 +34,7 @@ remark = { type = "text", label = "Changed", optional = true }
 count = { type = "integer", optional = true }
 net = { type = "decimal", places = 2, unit = "USD", optional = true }
 rate = { type = "decimal", unit = "%", optional = true }
-area = { type = "decimal", unit = "m2", optional = true }
+area = { type = "decimal", unit = "m²", optional = true }
 is_paid = { type = "boolean", optional = true }
 due = { type = "date", label = "Pay by", optional = true }
 sent = { type = "time", optional = true }
@@ -107,7 +107,7 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
     let notation = |tag: &str| Notation::new(tag.parse().ok(), zone.clone(), Some(&book));
     for (tag, name, stored, shown) in [
         ("de", "net", "-12345e-1", "-1.234,50 USD"),
-        ("en-IN", "area", "1234567", "12,34,567 m2"),
+        ("en-IN", "area", "1234567", "12,34,567 m²"),
         ("", "rate", "19", "19%"),
         ("en-GB", "count", "2027", "2027"),
         ("en-US", "due", "2027-01-31", "Jan 31, 2027"),
@@ -205,7 +205,7 @@ for (const notation of notations) {
   const shown = [
     page.amount("-1234567.5", { places: 2, unit: "USD" }), page.amount("1250.125", { unit: "%" }),
     page.dayInWords("2027-09-06"), page.timeInWords(time, false), page.timeInWords(time, true),
-    page.amount("1250", { unit: "m2" }),
+    page.amount("1250", { unit: "m²" }),
   ];
   const read = [
     page.readAmount(shown[0], { unit: "USD" }), page.readAmount(shown[1], { unit: "%" }),
