@@ -252,9 +252,10 @@ impl Detector {
             (false, true) => return None,
         };
 
+        let is_label = |cell: &str| !cell.is_empty() && !cell.contains(char::is_numeric);
         let has_label_as_key = keys
             .iter()
-            .any(|(above, cell)| above.is_unusual(cell) && !cell.contains(char::is_numeric));
+            .any(|(above, cell)| above.is_unusual(cell) && is_label(cell));
         match fit {
             Fit::Exact if look.has_code => Some(Verdict::Doubtful),
             Fit::Exact if look.stands_out || is_last => Some(Verdict::Clear),

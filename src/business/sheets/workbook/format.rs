@@ -222,7 +222,7 @@ impl Picture {
         // The dash in `5,-` stands for the cents, and the one in `R-5` is a hyphen.
         let has_cents_dash = after.starts_with(['.', ',']) || self.places == Some(0);
         let has_minus = around.contains(MINUS_SIGNS) && !has_cents_dash || around.contains('(');
-        let looks_negative = is_amount && has_minus;
+        let looks_negative = is_amount && has_minus || before.starts_with(MINUS_SIGNS);
         let is_negated = looks_negative && value > 0.0;
         if self.is_percentage {
             unit += " as a fraction";
@@ -292,7 +292,8 @@ pub(super) fn of_shown(
 
     // An id has all digits of the number, but more of them or other separators.
     let has_digits = shown.replace(|c| !is_digit(c), "").contains(&cell.text);
-    let is_id = has_leading_zero(middle) || exact.is_none() && !middle.starts_with('0');
+    let is_phone = shown.starts_with('+') && middle.contains(' ');
+    let is_id = is_phone || has_leading_zero(middle) || exact.is_none() && !middle.starts_with('0');
     let is_plain = cell.origin == Origin::Number && currency.is_none() && !is_percentage;
     if is_plain && has_digits && is_id && !middle.contains('E') {
         return Cell::new(shown, Origin::Text);
