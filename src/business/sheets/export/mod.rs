@@ -16,6 +16,7 @@ use self::edit::{EditedList, STAMP_HEADING};
 pub(crate) use self::fields::FIELD;
 use self::fields::Listing;
 pub use self::fields::{Fields, HEADINGS, RECORD_HEADINGS};
+pub(crate) use self::workbook::READ_ONLY;
 pub use self::workbook::{ListCell, ListColumn, ListWriter, WorkbookError};
 use crate::error::Error;
 use crate::header::Header;

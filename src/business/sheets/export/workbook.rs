@@ -24,6 +24,8 @@ pub(super) const PLACEHOLDERS: [&str; 4] =
 /// These two limits bound the memory of a workbook, which is built as a whole.
 const CELLS_MAX: usize = 1_000_000;
 const TEXT_BYTES_MAX: usize = 64 << 20;
+/// Ends the names of the sheets that an import does not read.
+pub(crate) const READ_ONLY: &str = " (read-only)";
 /// Excel allows 31 characters, of which we need some for the sheet's number.
 const SHEET_NAME_BYTES_MAX: usize = 27;
 /// Spreadsheets disagree about the days before this one.
@@ -238,11 +240,18 @@ impl<'a> ListWriter<'a> {
         }
 
         let mut workbook = Workbook::new();
-        for (mut sheet, number) in sheets.into_iter().zip(1..) {
+        let records_index = usize::from(!gaps.is_empty());
+        for (index, mut sheet) in sheets.into_iter().enumerate() {
+            let mut end = "";
+            if index != records_index {
+                end = READ_ONLY;
+                sheet.grid.protect();
+            }
+
             // Excel forbids many signs in a name, equal names, and the name "History".
             let words = sheet.title.replace(|c: char| !c.is_alphanumeric(), " ");
-            let words = &words[..words.floor_char_boundary(SHEET_NAME_BYTES_MAX)];
-            sheet.grid.set_name(format!("{number} {words}"))?;
+            let words = &words[..words.floor_char_boundary(SHEET_NAME_BYTES_MAX - end.len())];
+            sheet.grid.set_name(format!("{} {words}{end}", index + 1))?;
             workbook.push_worksheet(sheet.grid);
         }
         Ok(workbook.save_to_buffer()?)

@@ -135,7 +135,13 @@ impl Notation {
         let decimal = self.decimal.or(self.locale.map(|locale| locale.decimal));
         let wrong = || Doubt::Not(number::example(decimal.unwrap_or('.')));
 
-        let text = self.usual(cell);
+        let mut text = self.usual(cell);
+        if let Some(conventions) = self.conventions()
+            && !number::GROUPING.contains(&conventions.group)
+        {
+            text = text.replace(conventions.group, " ");
+        }
+
         let bare = unit.and_then(|unit| text.strip_suffix(unit));
         let bare = bare.filter(|bare| bare.ends_with(|c: char| c.is_ascii_digit() || c == ' '));
         let amount = Amount::split(bare.unwrap_or(&text)).ok_or_else(wrong)?;

@@ -29,6 +29,7 @@ use zip::ZipArchive;
 pub use self::child::unpack_if_child;
 use self::sheet::Output;
 use crate::error::{Error, Problem, shown};
+use crate::export::READ_ONLY;
 use crate::options::Options;
 use crate::row::{Row, Rows};
 
@@ -170,8 +171,8 @@ fn choose(
         _ => return Err(Fault::SeveralSheets { found }),
     }
     let mut candidates = Vec::new();
-    for index in 0..names.len() {
-        if shows_data(index)? {
+    for (index, name) in names.iter().enumerate() {
+        if !name.ends_with(READ_ONLY) && shows_data(index)? {
             candidates.push(index);
         }
     }
