@@ -25,7 +25,7 @@ import { Latest, TYPING_MS } from "./waiting.js";
  * @property {(index: number) => number} [numberOf] Finds a line that `read` returns in the grid.
  */
 
-/** An iPhone's keyboard for decimals has no minus sign, so a credit could not be typed there. */
+/** An iPhone's keypad has no minus sign, and can have another decimal sign than the page. */
 const AMOUNT_KEYBOARD = CSS.supports("-webkit-touch-callout", "none") ? "text" : "decimal";
 const SUGGESTIONS_MAX = 20;
 /** Accents, Korean vowels and Japanese sound marks that are stored apart from their letters. */
