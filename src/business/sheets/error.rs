@@ -9,8 +9,8 @@ use crate::workbook::Fault;
 /// A message abbreviates longer cells.
 const SHOWN_CHARS_MAX: usize = 60;
 /// Saving alone is not enough, because LibreOffice keeps the results that the file has.
-pub(crate) const RECALCULATE: &str = "open the workbook, recalculate all formulas (Ctrl+Alt+F9 in \
-                                      Excel, Ctrl+Shift+F9 in LibreOffice), and save it";
+const RECALCULATE: &str = "open the workbook, recalculate all formulas (Ctrl+Alt+F9 in \
+                           Excel, Ctrl+Shift+F9 in LibreOffice), and save it";
 
 /// A problem, and its place in the file.
 #[derive(Debug)]

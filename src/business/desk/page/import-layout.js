@@ -224,14 +224,15 @@ export class LayoutEditor {
     const declared = space.fields.find(({ name }) => name === layout.lines)?.lines ?? space.fields;
     const fields = declared.map(optionFor);
     fields.push(["", "Leave out"]);
-    if (column.field && !declared.some(({ name }) => name === column.field))
-      fields.unshift([column.field, "Choose…"]);
+    // A column without a heading has no field either.
+    const field = column.omit ? "" : (column.field ?? (declared.length > 0 ? "?" : ""));
+    if (field && !declared.some(({ name }) => name === field)) fields.unshift([field, "Choose…"]);
 
     /** @type {Record<string, (value: string | undefined) => void>} */
     const set = {
-      field: (field) => {
-        Object.assign(column, { field, omit: !field });
-        if (field && !layout.lines) delete layout.constants[field];
+      field: (name) => {
+        Object.assign(column, { field: name, omit: !name });
+        if (name && !layout.lines) delete layout.constants[name];
         this.#showConstants();
       },
       type: (type) => Object.assign(column, { type, plain: false }),
@@ -244,7 +245,6 @@ export class LayoutEditor {
     };
 
     const of = `of column ${number}`;
-    const field = column.omit ? "" : column.field;
     const type = column.plain ? "" : column.type;
     const usualType = column.plain ? "As the workbook" : "As the field";
     return [

@@ -3,17 +3,13 @@
 //! Libraries such as XlsxWriter and SheetJS cannot calculate, so they save the result 0 unless the
 //! program supplies one. LibreOffice keeps those zeros when it saves the file again, and nothing
 //! then tells them from real results. So a zero is refused if the workbook has not been calculated,
-//! or if no formula of its sheet has another result. The user can confirm one that may be real.
+//! or if no formula of its column has another result. The user can confirm one that may be real.
 
 use std::collections::BTreeSet;
 
 use super::archive::Contents;
 use super::cell::Cell;
-use crate::error::RECALCULATE;
-use crate::row::{Origin, column_name};
-
-/// How many columns a note lists.
-const LISTED_COLUMNS_MAX: usize = 10;
+use crate::row::Origin;
 
 /// The formulas that have a saved result. A position is a row and a column, counted from 0.
 #[derive(Default)]
@@ -43,14 +39,16 @@ impl Formulas {
     /// Returns the `cell` at `position`, with the origin that its formula gives it.
     pub(super) fn mark(&self, position: (u32, u32), mut cell: Cell, contents: &Contents) -> Cell {
         let is_zero = self.zeros.contains(&position);
-        if contents.wants_calculation && is_zero && !self.calculated_columns.contains(&position.1) {
+        let is_calculated = self.calculated_columns.contains(&position.1);
+        if contents.wants_calculation && is_zero && !is_calculated {
             return Cell::uncalculated();
         }
 
+        // Only the first cell of an array has the formula, so its other zeros are not known.
         let is_doubtful = if contents.wants_calculation {
             is_zero || contents.has_arrays && cell.text == "0"
         } else {
-            is_zero && self.calculated_columns.is_empty()
+            is_zero && !is_calculated
         };
         if cell.origin == Origin::Number && is_doubtful {
             cell.origin = Origin::DoubtfulZero;
@@ -60,32 +58,5 @@ impl Formulas {
             cell.origin = Origin::Subtotal;
         }
         cell
-    }
-
-    /// Returns a warning about the zeros that are doubtful.
-    pub(super) fn note(&self, contents: &Contents) -> Option<String> {
-        let columns = BTreeSet::from_iter(self.zeros.iter().map(|(_, column)| *column));
-
-        if contents.wants_calculation {
-            // Only the first cell of an array has the formula, so its other zeros are not known.
-            let is_doubtful = contents.has_arrays || !columns.is_disjoint(&self.calculated_columns);
-            return is_doubtful.then(|| {
-                format!("some formulas may have 0 in place of their result. If so, {RECALCULATE}")
-            });
-        }
-
-        let doubtful = columns.difference(&self.calculated_columns);
-        let names = Vec::from_iter(
-            doubtful
-                .take(LISTED_COLUMNS_MAX)
-                .map(|column| column_name(*column as usize)),
-        );
-        if names.is_empty() {
-            return None;
-        }
-        let names = names.join(", ");
-        Some(format!(
-            "every formula in these columns gives 0: {names}. If that is wrong, {RECALCULATE}"
-        ))
     }
 }

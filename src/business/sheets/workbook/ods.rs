@@ -46,7 +46,6 @@ pub(super) fn read(
     let shows_data = |index: usize| Ok(!tables[index].is_hidden && !tables[index].rows.is_empty());
     let index = choose(&names, wanted, shows_data, notes)?;
     let table = tables.swap_remove(index);
-    notes.extend(table.formulas.note(contents));
 
     let mut builder = Builder::new(table.merged, output);
     for (rows, cells) in table.rows {

@@ -350,7 +350,7 @@ fn a_format_must_agree_with_the_declared_unit() {
 }
 
 #[test]
-fn zeros_that_stand_in_for_the_results_of_a_column_are_refused_or_noted() {
+fn zeros_that_stand_in_for_the_results_of_a_column_are_refused() {
     let excel = |flag: u8, last: &str| {
         let last = format!("2|{last}|<f>A1</f><v>5</v>");
         let sheet = rows(&["id|x|y", "1|<f>A1</f><v>0</v>|<f>A1</f><v>5</v>", &last]);
@@ -375,25 +375,17 @@ fn zeros_that_stand_in_for_the_results_of_a_column_are_refused_or_noted() {
             "line 2*not been calculated*recalculate",
         );
     }
-    for (file, note) in [
-        (excel(0, zero), "these columns gives 0: B."),
-        (
-            open_document("LibreOffice/25.2"),
-            "these columns gives 0: B.",
-        ),
-        (excel(1, five), "0 in place of their result"),
+    let array = "<f t='array' ref='B3:B4'>A1</f><v>5</v>";
+    for file in [
+        excel(0, zero),
+        excel(1, five),
+        excel(1, array),
+        open_document("LibreOffice/25.2"),
     ] {
+        assert_fails(&read(&file, "")[..1], "0 in place of*cell B2*x=number");
         assert!(read(&file, "x:number")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
-        assert!(notes(&file, "").contains(note), "{note}");
     }
-    for file in [excel(1, five), open_document("LibreOffice/25.2")] {
-        assert_fails(&read(file, "")[..1], "0 in place of*cell B2*x=number");
-    }
-    assert!(read(excel(0, zero), "")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
-    assert!(!notes(excel(0, five), "").contains("formula"));
-
-    let array = excel(1, "<f t='array' ref='B3:B4'>A1</f><v>0</v>");
-    assert!(notes(array, "").contains("0 in place of their result"));
+    assert!(read(excel(0, five), "")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
 }
 
 #[test]

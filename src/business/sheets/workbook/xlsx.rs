@@ -42,7 +42,6 @@ pub(super) fn read(
     let mut uncalculated = Vec::new();
     let formulas = read_formulas(&mut workbook, name, &mut uncalculated)?;
     uncalculated.sort_unstable();
-    notes.extend(formulas.note(contents));
     let mut builder = Builder::new(merged, output);
     let is_1904 = workbook.has_1904_epoch();
 
