@@ -5,6 +5,7 @@
 //! hold the entries of an import in temporary files while they are checked. `docs/use/import.md`
 //! and `docs/use/export.md` are the guides.
 //!
+//! A [`Notation`] says how every value is shown and read, here and at a desk.
 //! A [`Preview`] proposes a [`Layout`] for a table, and the reader reads only by that layout.
 //!
 //! Invariants:

@@ -19,9 +19,6 @@ use crate::problem::{Code, Problem};
 use crate::spaces::{Book, text_of};
 use crate::totals::Lacks;
 
-const VALUE: ListColumn<'static> = ListColumn::Note("Value");
-const WARNING: ListColumn<'static> = ListColumn::Note("Warning");
-
 impl Desk {
     /// Returns all rows of `selection` with the fields in `columns`, or with all if it is empty.
     pub(crate) fn workbook(
@@ -70,7 +67,7 @@ fn export(
     for row in &listed.rows {
         let of_fields = columns.iter().filter_map(|column| match column {
             ListColumn::Field(field) => row.lack_of(&field.name),
-            ListColumn::Changed | ListColumn::Note(_) => None,
+            ListColumn::Changed | ListColumn::Value | ListColumn::Warning => None,
         });
         for lack in of_fields.chain(row.lack()) {
             lacks.entry(lack).or_insert_with(|| Some(row.key.clone()));
@@ -117,10 +114,10 @@ pub(super) fn write<'b>(
     if rows.iter().any(|row| row.text().is_some()) {
         let is_field = |column: &ListColumn<'_>| *column != ListColumn::Changed;
         let index = columns.iter().copied().take_while(is_field).count();
-        columns.insert(index, VALUE);
+        columns.insert(index, ListColumn::Value);
     }
     if rows.iter().any(|row| warning_about(*row).is_some()) {
-        columns.push(WARNING);
+        columns.push(ListColumn::Warning);
     }
 
     let mut writer = ListWriter::new(book.rulebook.as_ref(), view.space(), &columns, zone)?;
@@ -143,8 +140,8 @@ fn cell_in(row: Visible<'_>, column: ListColumn<'_>) -> ListCell {
             };
         }
         ListColumn::Changed => row.time_us().map(time::write),
-        ListColumn::Note(_) if column == VALUE => row.text().map(|text| text_of(text)),
-        ListColumn::Note(_) => warning_about(row).map(str::to_owned),
+        ListColumn::Value => row.text().map(|text| text_of(text)),
+        ListColumn::Warning => warning_about(row).map(str::to_owned),
     };
     ListCell::Json(json!(text).to_string())
 }

@@ -41,6 +41,8 @@ pub(super) enum Mark<'a> {
     Cell(&'a str, &'a str),
     /// The name of a field, and its JSON.
     Value(&'a str, &'a str),
+    /// The heading of a column that is no part of the record, such as a total.
+    Aside(&'a str),
 }
 
 impl Mark<'_> {
@@ -57,6 +59,7 @@ impl Mark<'_> {
             Self::Value(name, json) => {
                 sha256(&[format!("value {name}\0").as_bytes(), &canonical(json)[..]])
             }
+            Self::Aside(heading) => sha256(&[format!("aside {}", tidy(heading)).as_bytes()]),
         };
         hex::encode(&digest.0[..HASH_BYTES])
     }
@@ -181,7 +184,10 @@ impl EditedList {
 
         let mut values = BTreeMap::new();
         let mut edited = BTreeMap::new();
-        let mut lack = None;
+        let mut lack = options
+            .typed_space()
+            .is_none()
+            .then_some(Problem::Incomplete);
         for column in &self.columns {
             let is_edited = !stamp.has(&Mark::Cell(&column.heading, row.cell(column.index)));
             match (column.read(row), &column.field) {
@@ -193,8 +199,8 @@ impl EditedList {
                 }
                 (Ok(_), None) => {}
                 (Err(problem), _) if is_edited => return Err(problem.at(row.line)),
-                (Err(problem), Some(_)) => lack = Some(problem),
-                (Err(_), None) => {}
+                (Err(_), _) if stamp.has(&Mark::Aside(&column.heading)) => {}
+                (Err(problem), _) => lack = Some(problem),
             }
         }
 
@@ -208,7 +214,7 @@ impl EditedList {
             return Ok(entry);
         }
 
-        let is_whole = lack.is_none() && options.typed_space().is_some();
+        let is_whole = lack.is_none();
         let value = object_of(if is_whole { &values } else { &edited });
         let mut entry = Entry::new(row.line, key, value);
         entry.edit = Some(Edit {
@@ -237,7 +243,7 @@ impl Column {
             Some(_) | None => Err(Problem::Mismatch {
                 column: self.heading.clone(),
                 what: format!("{} in the column {}", shown(cell), shown(&self.heading)),
-                expected: "a workbook cannot change this column, so leave it as it was".into(),
+                expected: "a workbook can neither change nor copy the cells of this column".into(),
             }),
         }
     }

@@ -54,8 +54,10 @@ pub enum ListColumn<'a> {
     Field(&'a Field),
     /// The time of the last change.
     Changed,
-    /// Other text, under this heading.
-    Note(&'static str),
+    /// The whole value of a record without fields.
+    Value,
+    /// What is wrong with the record.
+    Warning,
 }
 
 /// The content of a cell.
@@ -75,7 +77,7 @@ pub enum ListCell {
 
 /// Collects the rows of a list in a workbook.
 pub struct ListWriter<'a> {
-    prefix: &'a [u8],
+    space: &'a Space,
     columns: Vec<(ListColumn<'a>, String)>,
     cells: Cells,
     records: Sheet,
@@ -125,7 +127,8 @@ impl<'a> ListWriter<'a> {
             let (heading, own, kind) = match column {
                 ListColumn::Field(field) => (heading_of(field), Some(field), &field.kind),
                 ListColumn::Changed => ("Changed".into(), None, &Kind::Time),
-                ListColumn::Note(heading) => (heading.into(), None, &Kind::Text),
+                ListColumn::Value => ("Value".into(), None, &Kind::Text),
+                ListColumn::Warning => ("Warning".into(), None, &Kind::Text),
             };
 
             // An import must not take one column for another that has the same label.
@@ -147,6 +150,7 @@ impl<'a> ListWriter<'a> {
 
         // As in the list, a key that is just one field takes that field's column.
         if let Some((ListColumn::Field(first), _)) = columns.first()
+            && !matches!(first.kind, Kind::Reference { .. })
             && let Some(key) = &space.key
             && key.to_string() == format!("{{{}}}", first.name)
         {
@@ -171,7 +175,7 @@ impl<'a> ListWriter<'a> {
             text_bytes: 0,
         };
         Ok(Self {
-            prefix: &space.prefix,
+            space,
             columns,
             cells,
             records,
@@ -191,7 +195,9 @@ impl<'a> ListWriter<'a> {
     ) -> Result<(), WorkbookError> {
         let Self { cells, records, .. } = self;
         let mut stamp = Stamp::default();
-        stamp.add(&Mark::Key(&[self.prefix, key.as_bytes()].concat()));
+        stamp.add(&Mark::Key(
+            &[&self.space.prefix[..], key.as_bytes()].concat(),
+        ));
 
         cells.begin_row(records, key)?;
         for (column, heading) in &self.columns {
@@ -203,9 +209,20 @@ impl<'a> ListWriter<'a> {
                     cells.value(records, field, json)?
                 }
                 (Ok(json), ListColumn::Changed) => cells.time(records, &text_of(json))?,
-                (Ok(json), ListColumn::Note(_)) => cells.text(records, &text_of(json))?,
+                (Ok(json), ListColumn::Value | ListColumn::Warning) => {
+                    cells.text(records, &text_of(json))?
+                }
             };
             stamp.add(&Mark::Cell(heading, &text));
+
+            let is_stored = match column {
+                ListColumn::Field(field) => self.space.field(&field.name).is_some(),
+                ListColumn::Value => true,
+                ListColumn::Changed | ListColumn::Warning => false,
+            };
+            if !is_stored {
+                stamp.add(&Mark::Aside(heading));
+            }
         }
         cells.text(records, &stamp.0)?;
 

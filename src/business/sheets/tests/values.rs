@@ -546,3 +546,22 @@ fn an_old_workbook_undoes_no_change_and_loses_no_long_text() {
         assert!(typed(column, text).is_err(), "{text}");
     }
 }
+
+#[test]
+fn a_copied_row_becomes_a_record_only_with_all_its_columns() {
+    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let zone = Zone::default();
+    let fields = ["id", "count"].map(|name| field(&book, name));
+    let file = workbook_of(&book, &fields, &zone, &[r#"{"count":1,"id":"000"}"#.into()]);
+    let file = typed_into(&file, (1, 1), "001");
+
+    let entry = imported(&file, &book, Locale::COMMAS, &zone)
+        .remove(0)
+        .unwrap();
+    assert_eq!(entry.key, b"bills/001");
+    assert_eq!(entry.value, br#"{"count":1,"id":"001"}"#);
+    assert_eq!(entry.exported_version, Some(0));
+
+    let other = Rulebook::parse(&RULEBOOK.replace("count =", "pieces =")).unwrap();
+    assert!(imported(&file, &other, Locale::COMMAS, &zone)[0].is_err());
+}
