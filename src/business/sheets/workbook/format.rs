@@ -291,7 +291,8 @@ pub(super) fn of_shown(
         .find(|number| number.parse() == Ok(value.abs()));
 
     // An id has all digits of the number, but more of them or other separators.
-    let has_digits = shown.replace(|c| !is_digit(c), "").contains(&cell.text);
+    let has_digits = shown.replace(|c| !is_digit(c), "").contains(&cell.text)
+        || exact.is_none() && shown.contains(&cell.text);
     let is_phone = shown.starts_with('+') && middle.contains(' ');
     let is_id = is_phone || has_leading_zero(middle) || exact.is_none() && !middle.starts_with('0');
     let is_plain = cell.origin == Origin::Number && currency.is_none() && !is_percentage;
