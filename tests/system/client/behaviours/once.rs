@@ -2,9 +2,8 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier, OnceLock};
 
 use consortium::blocks::{Parameters, SignedGroup, Transaction, codec};
 use consortium::client::{Keystore, sequence_of};
@@ -384,19 +383,18 @@ fn a_write_with_an_id_is_not_signed_without_the_list_of_former_keys(scene: &mut 
 }
 
 fn a_write_outlasts_a_silent_round_of_heights(scene: &mut Scene<'_>) {
-    let is_silent = Arc::new(AtomicBool::new(false));
-    let is_next_silent = Arc::clone(&is_silent);
+    // The first request for a status gets no response until the client has sent another one.
+    let both = Barrier::new(2);
+    let asked = AtomicUsize::new(0);
     let ask = move |path: &str| {
-        if path.starts_with("/v1/status") && is_next_silent.swap(false, Ordering::Relaxed) {
-            // A client waits for a status for 2 seconds.
-            std::thread::sleep(Duration::from_secs(3));
+        if path.starts_with("/v1/status") && asked.fetch_add(1, Ordering::Relaxed) < 2 {
+            both.wait();
         }
         path.to_owned()
     };
     let slow = Liar::new(&scene.members[0], ask, |_, line| line.to_owned());
 
     scene.connect_only_to(slow.url());
-    is_silent.store(true, Ordering::Relaxed);
     scene.ok(&put(&scene.key("patient"), "1"));
 }
 
