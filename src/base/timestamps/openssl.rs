@@ -20,8 +20,9 @@ const PEM_LINE_BYTES: usize = 48;
 
 /// Verifies that the certificate which the token names, and no other, has signed it.
 pub(crate) fn verify_signature(token: &Token) -> Result<(), TokenError> {
-    let arguments =
-        "cms -verify -binary -noverify -nointern -certfile signer -inform DER -in token";
+    // Loading the system's roots would take three quarters of the time.
+    let arguments = "cms -verify -binary -noverify -nointern -no-CAfile -no-CApath -no-CAstore \
+                     -certfile signer -inform DER -in token";
     let files = [
         ("token", granted(token.response())?.to_der()?),
         ("signer", pem(&token.signer.certificate.der)),
