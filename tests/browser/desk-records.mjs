@@ -524,6 +524,46 @@ test("a write above the limit and its deletion each wait for a second person", a
   await user.visit("space/stock", /No records yet/);
 });
 
+test("an open draft follows its records and a colleague's approval", async () => {
+  const origin = ledger.read("desk/address").trim();
+  const [, code] = (await ledger.run("desk", "link", "Deputy", "--group", "managers")).split("=");
+  const post = (path, body, headers) =>
+    fetch(`${origin}/v1/${path}`, {
+      method: "POST",
+      headers: { ...headers, "content-type": "application/json", "idempotency-key": "follow" },
+      body: JSON.stringify(body),
+    });
+  const session = await post("session", { code: code.trim() });
+  const deputy = {
+    cookie: session.headers.get("set-cookie").split(";")[0],
+    "x-csrf-token": (await session.json()).csrf_token,
+  };
+
+  const part = '{"serial":"F-1","holder":"alice","cycles":1}';
+  await runAs("alice", "submit", "put", "parts/F-1", part);
+  const change = { action: "set", space: "parts", key: "F-1", fields: { cycles: 9 } };
+  const changes = [{ ...change, expected: { holder: "alice" } }];
+  const { id } = await (await post("proposals", { changes, parties: ["bob"] }, deputy)).json();
+
+  await signIn("Dispatcher", "managers");
+  await user.click("Parts F-1");
+  await user.sees(/1 of 2 Deputy/);
+  await runAs("alice", "submit", "set", "parts/F-1", "cycles:=2");
+  assert.doesNotMatch(await user.sees(/records have changed since you opened/), /Approve and send/);
+  await user.click("Show the present terms");
+  await user.click("Approve");
+  await user.sees(/1 of 2 Dispatcher/);
+
+  const shown = await (await fetch(`${origin}/v1/agreements/${id}`, { headers: deputy })).json();
+  await post(`agreements/${id}/accept`, { digest: shown.digest }, deputy);
+  await user.sees(/when bob accepts.*2 of 2 Dispatcher.*Deputy/s);
+  await user.click("Withdraw");
+  await user.click("Withdraw it");
+  await user.sees(/Withdrawn.*It was withdrawn by alice/s);
+  await user.visit("inbox", /Recently ended.*Parts F-1.*withdrawn by alice.*Dispatcher/s);
+  await assertAccessible(user, "ended");
+});
+
 test("a person edits a record without seeing its hidden field", async () => {
   await signIn("Site manager", "site");
   assert.doesNotMatch(await user.visit("space/orders", /1 record/), /Amount|Import/);
