@@ -10,11 +10,13 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, RETRY_AFTER, WWW_AUT
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use consortium_client::is_invisible;
 use futures_util::TryStreamExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout_at};
+use unicode_normalization::char::is_combining_mark;
 
 use super::replies::Attachment;
 use crate::access::provider::Provider;
@@ -133,7 +135,11 @@ fn safe_file_name(name: &str) -> String {
     }
 
     // A character that reorders text could disguise the name's extension.
-    let is_safe = |letter: char| letter.is_alphanumeric() || " ._-()+,".contains(letter);
+    let is_safe = |letter: char| {
+        letter.is_alphanumeric()
+            || " ._-()+,".contains(letter)
+            || (is_combining_mark(letter) && !is_invisible(letter))
+    };
     letters
         .into_iter()
         .map(|letter| if is_safe(letter) { letter } else { '_' })
@@ -158,6 +164,14 @@ impl IntoResponse for Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_name_keeps_its_accents_but_nothing_invisible() {
+        for name in ["Pru\u{308}fung.pdf", "ใบแจ้งหนี้.pdf"] {
+            assert_eq!(safe_file_name(name), name);
+        }
+        assert_eq!(safe_file_name("a\u{202e}\u{fe0f}\"/.pdf"), "a____.pdf");
+    }
 
     #[test]
     fn a_file_name_of_any_length_keeps_its_extension() {
