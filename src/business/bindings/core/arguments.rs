@@ -3,12 +3,16 @@
 //! An argument that is ignored could be an id or a condition, so every unknown name is an error.
 //! Errors never quote a value, which may be a secret.
 
+use std::sync::Arc;
+
 use consortium_client::Bytes;
 use consortium_client::api::Whose;
 use consortium_client::application::records::{Condition, Mode, Moment, Transaction, Who};
 use consortium_client::crypto::{Digest, SecretKey};
+use consortium_client::entries::Month;
 use consortium_client::feed::Position;
 
+use crate::client::{Client, Connection};
 use crate::error::Error;
 use crate::value::{Handle, Value};
 
@@ -30,7 +34,7 @@ impl Arguments {
         Ok(parsed)
     }
 
-    fn new(value: Value) -> Result<Self, Error> {
+    pub(crate) fn new(value: Value) -> Result<Self, Error> {
         let mut given = Vec::new();
         if let Value::Map(fields) = value {
             given = fields;
@@ -47,6 +51,12 @@ impl Arguments {
             Some((name, _)) => Err(Error::invalid(format!("unexpected argument '{name}'"))),
             None => Ok(()),
         }
+    }
+
+    /// Fails if an argument is left, and otherwise connects. Nothing is sent before that check.
+    pub(crate) async fn connect(self, client: &Client) -> Result<Arc<Connection>, Error> {
+        self.finish()?;
+        client.connection().await
     }
 
     fn remove(&mut self, name: &str) -> Option<Value> {
@@ -182,17 +192,17 @@ impl Argument for Digest {
     }
 }
 
-impl Argument for Who {
-    fn from_value(value: Value) -> Result<Self, Error> {
-        String::from_value(value)?.parse().map_err(Error::invalid)
-    }
+macro_rules! parsed_from_text {
+    ($($name:ty),*) => {$(
+        impl Argument for $name {
+            fn from_value(value: Value) -> Result<Self, Error> {
+                String::from_value(value)?.parse().map_err(Error::invalid)
+            }
+        }
+    )*};
 }
 
-impl Argument for Whose {
-    fn from_value(value: Value) -> Result<Self, Error> {
-        String::from_value(value)?.parse().map_err(Error::invalid)
-    }
-}
+parsed_from_text!(Who, Whose, Month);
 
 impl Argument for Position {
     fn from_value(value: Value) -> Result<Self, Error> {

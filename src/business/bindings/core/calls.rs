@@ -13,10 +13,10 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keys;
 use crate::process::PerProcess;
-use crate::reads::{Pages, Read};
+use crate::reads::{self, Pages};
 use crate::streams::Stream;
 use crate::value::{Handle, Value};
-use crate::writes::Write;
+use crate::writes::{self, Action};
 
 /// The most threads of the runtime. One thread of Python or Node.js cannot keep more of them busy.
 const THREADS_MAX: usize = 4;
@@ -123,12 +123,6 @@ fn new_runtime() -> io::Result<Runtime> {
         .build()
 }
 
-/// A call of a client that uses the network.
-enum Request {
-    Read(Read),
-    Write(Write),
-}
-
 async fn run(target: Option<Handle>, method: String, arguments: Value) -> Result<Value, Error> {
     let Some(target) = target else {
         return call(None, &method, arguments);
@@ -144,18 +138,15 @@ async fn run(target: Option<Handle>, method: String, arguments: Value) -> Result
         (Some(client), _) => client,
     };
 
-    let request = Arguments::parse(arguments, |given| {
-        if let Some(write) = Write::parse(&method, given)? {
-            return Ok(Request::Write(write));
+    let mut given = Arguments::new(arguments)?;
+    if let Some(action) = Action::parse(&method, &mut given)? {
+        return Box::pin(writes::execute(&client, action, given)).await;
+    }
+    match method.as_str() {
+        "receipt" | "dry_run" | "announce_reading_key" | "trust_space" => {
+            Box::pin(writes::assist(&client, &method, given)).await
         }
-        let read = Read::parse(&method, given)?;
-        read.map(Request::Read).ok_or_else(|| unknown(&method))
-    })?;
-
-    let connection = client.connection().await?;
-    match request {
-        Request::Read(read) => Box::pin(read.run(&connection)).await,
-        Request::Write(write) => Box::pin(write.run(&connection)).await,
+        _ => Box::pin(reads::run(&client, &method, given)).await,
     }
 }
 
@@ -171,7 +162,7 @@ fn refuse_arguments(arguments: Value) -> Result<(), Error> {
     Arguments::parse(arguments, |_| Ok(()))
 }
 
-fn unknown(method: &str) -> Error {
+pub(crate) fn unknown(method: &str) -> Error {
     Error::invalid(format!("there is no call '{method}' for this object"))
 }
 

@@ -7,129 +7,138 @@ use consortium_client::application::records::{Agreement, LIMIT, LIMIT_MAX, Momen
 use consortium_client::confidential::is_private;
 use consortium_client::crypto::Digest;
 use consortium_client::entries::{
-    self, Content, Entries, Entry, Figures, Listing, Month, QueryOptions, Unreadable,
+    self, Content, Entries, Entry, Figures, Listing, QueryOptions, Unreadable,
 };
 use consortium_client::{Bytes, Neighbours, Page};
 use consortium_engine_client::unstable::may_have_confidential_spaces;
 
 use crate::arguments::Arguments;
-use crate::client::Connection;
+use crate::calls::unknown;
+use crate::client::{Client, Connection};
 use crate::error::Error;
 use crate::process::PerProcess;
 use crate::results;
 use crate::value::{Handle, Value, map};
 
-/// A read whose arguments are valid.
-pub(crate) enum Read {
-    Genesis,
-    Entries(View, Bytes, EntryRead),
-    Get(Bytes),
-    Query(Query),
-    NextPage(Arc<Pages>),
-    Agreement(Digest),
-    Agreements(String),
-}
-
-/// The options of a read of one key or prefix.
-pub(crate) enum EntryRead {
-    Entry,
-    Totals { month: Option<Month> },
-    ListTotals { month: Option<Month> },
-    TotalsProof { month: Option<Month> },
-    Proof,
-    Disclosure { version: Option<u64> },
-    List { with_proofs: bool },
-    History { with_proofs: bool },
-}
-
-/// The options that all reads of entries have.
-pub(crate) struct View {
-    at: Option<Moment>,
-    is_withholding: bool,
-    with_neighbours: bool,
-}
-
-impl Read {
-    /// Reads the arguments of `method`, or returns `None` if that is not a read.
-    pub(crate) fn parse(method: &str, given: &mut Arguments) -> Result<Option<Self>, Error> {
-        let read = match method {
-            "connect" => Self::Genesis,
-            "get" => Self::Get(given.required("key")?),
-            "query" => parse_query(given)?,
-            "agreement" => Self::Agreement(given.required("agreement")?),
-            "agreements" => Self::Agreements(given.required("member")?),
-            _ => return Self::parse_entry_read(method, given),
-        };
-        Ok(Some(read))
-    }
-
-    fn parse_entry_read(method: &str, given: &mut Arguments) -> Result<Option<Self>, Error> {
-        let read = match method {
-            "read" => EntryRead::Entry,
-            "totals" => EntryRead::Totals {
-                month: month_in(given)?,
-            },
-            "list_totals" => EntryRead::ListTotals {
-                month: month_in(given)?,
-            },
-            "prove_totals" => EntryRead::TotalsProof {
-                month: month_in(given)?,
-            },
-            "prove" => EntryRead::Proof,
-            "disclose" => EntryRead::Disclosure {
-                version: given.optional("version")?,
-            },
-            "list" => EntryRead::List {
-                with_proofs: given.or_default("with_proofs")?,
-            },
-            "history" => EntryRead::History {
-                with_proofs: given.or_default("with_proofs")?,
-            },
-            _ => return Ok(None),
-        };
-
-        let is_list = matches!(method, "list" | "list_totals");
-        let key = given.required(if is_list { "prefix" } else { "key" })?;
-        let view = View {
-            at: given.optional("at")?,
-            is_withholding: given.or_default("withholding")?,
-            with_neighbours: given.or_default("with_neighbours")?,
-        };
-        Ok(Some(Self::Entries(view, key, read)))
-    }
-
-    pub(crate) async fn run(self, connection: &Connection) -> Result<Value, Error> {
-        match self {
-            Self::Genesis => Ok(map! { "genesis": connection.genesis.to_json() }),
-            Self::Entries(view, key, read) => {
-                read.run(&view.of(&connection.entries), &key, view.at).await
-            }
-            Self::Get(key) => get(connection, &key).await,
-            Self::Query(query) => {
-                let listing = keeping_digests(&connection.entries, query).await?;
-                Pages::new(listing, true).next_proof().await
-            }
-            Self::NextPage(pages) => pages.next_proof().await,
-            Self::Agreement(id) => {
-                let page = connection.client.agreement(id).await?;
-                match page.answer.agreements.first() {
-                    Some(agreement) => opened(connection, agreement, page.time_us).await,
-                    None => Ok(Value::Null),
-                }
-            }
-            Self::Agreements(member) => agreements(connection, member).await,
+/// Runs the read `method`.
+pub(crate) async fn run(
+    client: &Client,
+    method: &str,
+    mut given: Arguments,
+) -> Result<Value, Error> {
+    match method {
+        "connect" => Ok(map! { "genesis": given.connect(client).await?.genesis.to_json() }),
+        "get" => {
+            let key = given.required("key")?;
+            get(&*given.connect(client).await?, &key).await
         }
+        "query" => query(client, given).await,
+        "agreement" => {
+            let id: Digest = given.required("agreement")?;
+            let connection = given.connect(client).await?;
+            let page = connection.client.agreement(id).await?;
+            match page.answer.agreements.first() {
+                Some(agreement) => opened(&connection, agreement, page.time_us).await,
+                None => Ok(Value::Null),
+            }
+        }
+        "agreements" => {
+            let member = given.required("member")?;
+            agreements(&*given.connect(client).await?, member).await
+        }
+        "totals" | "list_totals" | "prove_totals" => totals(client, method, given).await,
+        "list" | "history" => list(client, method, given).await,
+        "read" => {
+            let (entries, key, _) = view(client, "key", given).await?;
+            Ok(results::entry(&entries.read(&key).await?))
+        }
+        "prove" => {
+            let (entries, key, _) = view(client, "key", given).await?;
+            let proof = entries.prove(&key).await?;
+            Ok(map! {
+                "entry": results::entry(&proof.entry),
+                "file": proof.file,
+                "reveals_secret": proof.reveals_secret,
+            })
+        }
+        "disclose" => {
+            let version = given.optional("version")?;
+            let (entries, key, _) = view(client, "key", given).await?;
+            Ok(map! { "file": entries.disclose(&key, version).await?.to_json() })
+        }
+        _ => Err(unknown(method)),
     }
 }
 
-fn month_in(given: &mut Arguments) -> Result<Option<Month>, Error> {
-    let Some(text) = given.optional::<String>("month")? else {
-        return Ok(None);
-    };
-    match text.parse::<Month>() {
-        Ok(month) => Ok(Some(month)),
-        Err(error) => Err(Error::invalid(format!("month: {error}"))),
+/// Takes the arguments that all reads of entries have. The key has the name `key_name`.
+async fn view(
+    client: &Client,
+    key_name: &str,
+    mut given: Arguments,
+) -> Result<(Entries, Bytes, Option<Moment>), Error> {
+    let key = given.required(key_name)?;
+    let at = given.optional("at")?;
+    let is_withholding = given.or_default("withholding")?;
+    let with_neighbours = given.or_default("with_neighbours")?;
+
+    let mut entries = given.connect(client).await?.entries.clone();
+    if let Some(moment) = at {
+        entries = entries.at(moment);
     }
+    if is_withholding {
+        entries = entries.withholding();
+    }
+    if with_neighbours {
+        entries = entries.with_neighbours(Neighbours::Accepted);
+    }
+    Ok((entries, key, at))
+}
+
+async fn totals(client: &Client, method: &str, mut given: Arguments) -> Result<Value, Error> {
+    let month = given.optional("month")?;
+    if method == "list_totals" {
+        let (entries, prefix, _) = view(client, "prefix", given).await?;
+        let listed = entries.list_totals(&prefix, month).await?.into_iter();
+        let records = listed.map(|(key, own)| map! { "key": key, "totals": figures(own) });
+        return Ok(records.collect());
+    }
+
+    let (entries, key, _) = view(client, "key", given).await?;
+    if method == "prove_totals" {
+        let (proved, file) = entries.prove_totals(&key, month).await?;
+        return Ok(map! { "totals": figures(proved.figures), "file": file.to_json() });
+    }
+    Ok(figures(match month {
+        Some(month) => entries.totals_up_to(&key, month).await?,
+        None => entries.totals(&key).await?,
+    }))
+}
+
+async fn list(client: &Client, method: &str, mut given: Arguments) -> Result<Value, Error> {
+    let with_proofs = given.or_default("with_proofs")?;
+    let is_list = method == "list";
+    let (entries, key, at) = view(client, if is_list { "prefix" } else { "key" }, given).await?;
+
+    let listing = match (is_list, with_proofs) {
+        (true, false) => entries.list(&key).await?,
+        (false, false) => entries.history(&key).await?,
+        (true, true) => keeping_digests(&entries, Query::List(Range::of(key), at)).await?,
+        (false, true) => {
+            let mut from = None;
+            if at.is_some() {
+                let then = entries.withholding().read(&key).await?;
+                from = Some(then.version.unwrap_or(0));
+            }
+            let limit = LIMIT;
+            keeping_digests(&entries, Query::History { key, from, limit }).await?
+        }
+    };
+    Ok(map! {
+        "position": listing.position().to_string(),
+        "sequence": listing.page().sequence,
+        "height": listing.page().height,
+        "stream": Handle::shared(Pages::new(listing, with_proofs)),
+    })
 }
 
 fn figures(figures: Figures) -> Value {
@@ -139,14 +148,16 @@ fn figures(figures: Figures) -> Value {
         .collect()
 }
 
-fn parse_query(given: &mut Arguments) -> Result<Read, Error> {
+async fn query(client: &Client, mut given: Arguments) -> Result<Value, Error> {
     if let Some(handle) = given.optional::<Handle>("next")? {
-        let pages = handle.get().map(Read::NextPage);
-        return pages.ok_or_else(|| Error::invalid("next does not come from a query"));
+        let pages = handle.get::<Pages>();
+        let pages = pages.ok_or_else(|| Error::invalid("next does not come from a query"))?;
+        given.connect(client).await?;
+        return pages.next_proof().await;
     }
 
     let key: Bytes = given.or_default("key")?;
-    Ok(Read::Query(match &*given.required::<String>("name")? {
+    let query = match &*given.required::<String>("name")? {
         "record" => Query::Get(key, given.optional("at")?),
         "rules" => Query::Rules(key, given.optional("at")?),
         "provenance" => Query::Provenance {
@@ -162,75 +173,11 @@ fn parse_query(given: &mut Arguments) -> Result<Read, Error> {
         "spaces" => Query::Spaces(Range::of(key)),
         "closings" => Query::Closings(Range::of(key)),
         name => return Err(Error::invalid(format!("there is no query '{name}'"))),
-    }))
-}
+    };
 
-impl View {
-    fn of(&self, entries: &Entries) -> Entries {
-        let mut entries = entries.clone();
-        if let Some(moment) = self.at {
-            entries = entries.at(moment);
-        }
-        if self.is_withholding {
-            entries = entries.withholding();
-        }
-        if self.with_neighbours {
-            entries = entries.with_neighbours(Neighbours::Accepted);
-        }
-        entries
-    }
-}
-
-impl EntryRead {
-    async fn run(self, entries: &Entries, key: &Bytes, at: Option<Moment>) -> Result<Value, Error> {
-        match self {
-            Self::Entry => Ok(results::entry(&entries.read(key).await?)),
-            Self::Totals { month: None } => Ok(figures(entries.totals(key).await?)),
-            Self::Totals { month: Some(month) } => {
-                Ok(figures(entries.totals_up_to(key, month).await?))
-            }
-            Self::ListTotals { month } => {
-                let listed = entries.list_totals(key, month).await?.into_iter();
-                let records = listed.map(|(key, own)| map! { "key": key, "totals": figures(own) });
-                Ok(records.collect())
-            }
-            Self::TotalsProof { month } => {
-                let (proved, file) = entries.prove_totals(key, month).await?;
-                Ok(map! { "totals": figures(proved.figures), "file": file.to_json() })
-            }
-            Self::Proof => {
-                let proof = entries.prove(key).await?;
-                Ok(map! {
-                    "entry": results::entry(&proof.entry),
-                    "file": proof.file,
-                    "reveals_secret": proof.reveals_secret,
-                })
-            }
-            Self::Disclosure { version } => {
-                Ok(map! { "file": entries.disclose(key, version).await?.to_json() })
-            }
-            Self::List { with_proofs: false } => Ok(listed(entries.list(key).await?, false)),
-            Self::History { with_proofs: false } => Ok(listed(entries.history(key).await?, false)),
-            Self::List { with_proofs: true } => {
-                let query = Query::List(Range::of(key.clone()), at);
-                Ok(listed(keeping_digests(entries, query).await?, true))
-            }
-            Self::History { with_proofs: true } => {
-                let mut from = None;
-                if at.is_some() {
-                    let then = entries.withholding().read(key).await?;
-                    from = Some(then.version.unwrap_or(0));
-                }
-
-                let query = Query::History {
-                    key: key.clone(),
-                    from,
-                    limit: LIMIT,
-                };
-                Ok(listed(keeping_digests(entries, query).await?, true))
-            }
-        }
-    }
+    let connection = given.connect(client).await?;
+    let listing = keeping_digests(&connection.entries, query).await?;
+    Pages::new(listing, true).next_proof().await
 }
 
 /// Runs `query` without fetching forgettable values. Programs keep copies of such pages beside the
@@ -258,15 +205,6 @@ fn with_digest(entry: &Entry, page: &Page) -> Entry {
         }
     }
     entry
-}
-
-fn listed(listing: Listing, with_proofs: bool) -> Value {
-    map! {
-        "position": listing.position().to_string(),
-        "sequence": listing.page().sequence,
-        "height": listing.page().height,
-        "stream": Handle::shared(Pages::new(listing, with_proofs)),
-    }
 }
 
 /// Reads the value that the ledger stores for `key`, and decrypts it if it is confidential.

@@ -11,9 +11,9 @@ use consortium_client::crypto::Digest;
 use consortium_client::entries::{self, Entries, PendingWrite, Written};
 use consortium_client::{Bytes, Shown, failed_key_of, printable};
 
-pub(crate) use self::request::Write;
-use self::request::{Action, Options};
-use crate::client::Connection;
+pub(crate) use self::request::Action;
+use crate::arguments::Arguments;
+use crate::client::{Client, Connection};
 use crate::error::{Error, broken_rule, code_name, result_bytes};
 use crate::keys::keystore;
 use crate::value::{Handle, Value, fields, map};
@@ -30,17 +30,31 @@ struct Done {
     unerased_by: Vec<String>,
 }
 
-impl Write {
-    pub(crate) async fn run(self, connection: &Connection) -> Result<Value, Error> {
-        match self {
-            Self::Execute(action, options) => execute(connection, action, &options).await,
-            Self::Receipt(submitted) => receipt(connection, &submitted).await,
-            Self::DryRun(transaction) => dry_run(connection, transaction).await,
-            Self::AnnounceReadingKey => Ok(connection.entries.keyring()?.announce().await?.into()),
-            Self::TrustSpace(prefix) => {
-                connection.entries.keyring()?.trust(&prefix).await?;
-                Ok(Value::Null)
-            }
+/// Runs a call that concerns writes, but is none.
+pub(crate) async fn assist(
+    client: &Client,
+    method: &str,
+    mut given: Arguments,
+) -> Result<Value, Error> {
+    match method {
+        "receipt" => {
+            let submitted = given.required::<Handle>("transaction")?.get::<Submitted>();
+            let submitted = submitted.ok_or_else(|| Error::invalid("expected a transaction"))?;
+            receipt(&*given.connect(client).await?, &submitted).await
+        }
+        "dry_run" => {
+            let transaction = given.transaction()?;
+            dry_run(&*given.connect(client).await?, transaction).await
+        }
+        "trust_space" => {
+            let prefix: Bytes = given.required("prefix")?;
+            let connection = given.connect(client).await?;
+            connection.entries.keyring()?.trust(&prefix).await?;
+            Ok(Value::Null)
+        }
+        _ => {
+            let connection = given.connect(client).await?;
+            Ok(connection.entries.keyring()?.announce().await?.into())
         }
     }
 }
@@ -54,21 +68,31 @@ fn require_key(connection: &Connection) -> Result<(), Error> {
     Ok(())
 }
 
-async fn execute(
-    connection: &Connection,
+pub(crate) async fn execute(
+    client: &Client,
     action: Action,
-    options: &Options,
+    mut given: Arguments,
 ) -> Result<Value, Error> {
+    let id: Option<String> = given.optional("id")?;
+    if id.is_some() {
+        action.allow_id()?;
+    }
+    let rewrites_erased = given.or_default("rewrites_erased")?;
+    let with_receipt: bool = given.or_default("with_receipt")?;
+    let connection: &Connection = &*given.connect(client).await?;
     require_key(connection)?;
+
+    let mut entries = connection.entries.clone();
+    if rewrites_erased {
+        entries = entries.rewriting_erased();
+    }
     let is_proposal = matches!(action, Action::Propose(_));
     let is_acceptance = matches!(action, Action::Accept { .. });
-    let done = perform(connection, action, options).await?;
+    let done = perform(connection, entries, action, id.as_deref()).await?;
 
     // The write has succeeded, so a missing receipt must not make it look like a failure.
     let mut fetched = Value::Null;
-    if options.with_receipt
-        && let Some(submitted) = &done.submitted
-    {
+    if with_receipt && let Some(submitted) = &done.submitted {
         let proved = Box::pin(receipt(connection, submitted)).await;
         fetched = proved.unwrap_or(Value::Null);
     }
@@ -92,15 +116,10 @@ async fn execute(
 
 async fn perform(
     connection: &Connection,
+    entries: Entries,
     action: Action,
-    options: &Options,
+    id: Option<&str>,
 ) -> Result<Done, Error> {
-    let mut entries = connection.entries.clone();
-    if options.rewrites_erased {
-        entries = entries.rewriting_erased();
-    }
-    let id = options.id.as_deref();
-
     match action {
         Action::Write(key, value) => finish(entries.write(key, value), id).await,
         Action::Set(set) => finish(entries.update(set), id).await,

@@ -1,9 +1,6 @@
 //! Reads the arguments of the calls that write.
 
-use std::sync::Arc;
-
 use consortium_client::Bytes;
-use consortium_client::api::Submitted;
 use consortium_client::application::kv;
 use consortium_client::application::records::{
     FieldSet, Keep, NewSpace, Operation, Proposal, Rules, Transaction, Who,
@@ -15,19 +12,10 @@ use consortium_rules::{Revision, RuleSet};
 use super::encode;
 use crate::arguments::{Argument, Arguments};
 use crate::error::Error;
-use crate::value::{Handle, Value};
+use crate::value::Value;
 
 /// How long a proposal stays open by default, which is a week as on the command line.
 const PROPOSAL_SECONDS: u32 = 7 * 86_400;
-
-/// A call that writes, or that concerns a write, and whose arguments are valid.
-pub(crate) enum Write {
-    Execute(Action, Options),
-    Receipt(Arc<Submitted>),
-    DryRun(Transaction),
-    AnnounceReadingKey,
-    TrustSpace(Bytes),
-}
 
 /// The kind of a write, with its arguments.
 pub(crate) enum Action {
@@ -54,62 +42,9 @@ pub(crate) enum Action {
     ChangeReaders(Bytes, Change),
 }
 
-/// The options that all writes have.
-pub(crate) struct Options {
-    pub(super) id: Option<String>,
-    pub(super) rewrites_erased: bool,
-    pub(super) with_receipt: bool,
-}
-
-impl Write {
+impl Action {
     /// Reads the arguments of `method`, or returns `None` if that is not a write.
     pub(crate) fn parse(method: &str, given: &mut Arguments) -> Result<Option<Self>, Error> {
-        let write = match method {
-            "receipt" => {
-                let submitted = given.required::<Handle>("transaction")?.get();
-                Self::Receipt(submitted.ok_or_else(|| Error::invalid("expected a transaction"))?)
-            }
-            "dry_run" => Self::DryRun(given.transaction()?),
-            "announce_reading_key" => Self::AnnounceReadingKey,
-            "trust_space" => Self::TrustSpace(given.required("prefix")?),
-            _ => {
-                let Some(action) = Action::parse(method, given)? else {
-                    return Ok(None);
-                };
-                let options = Options::parse(&action, given)?;
-                Self::Execute(action, options)
-            }
-        };
-        Ok(Some(write))
-    }
-}
-
-impl Options {
-    fn parse(action: &Action, given: &mut Arguments) -> Result<Self, Error> {
-        let id = given.optional("id")?;
-
-        // The bytes of these writes would differ in a retry, so an id could not protect them.
-        if id.is_some() && matches!(action, Action::ReplaceRules { .. }) {
-            return Err(Error::invalid("with an id, give `replaces` too"));
-        }
-        if id.is_some()
-            && let Action::CreateConfidential(..) | Action::ChangeReaders(..) = action
-        {
-            return Err(Error::invalid(
-                "this call takes no id, because it is safe to repeat without one",
-            ));
-        }
-
-        Ok(Self {
-            id,
-            rewrites_erased: given.or_default("rewrites_erased")?,
-            with_receipt: given.or_default("with_receipt")?,
-        })
-    }
-}
-
-impl Action {
-    fn parse(method: &str, given: &mut Arguments) -> Result<Option<Self>, Error> {
         Ok(Some(match method {
             "write" => Self::Write(given.required("key")?, given.required("value")?),
             "set" => set(given)?,
@@ -129,6 +64,19 @@ impl Action {
             "reject" => Self::of(&Operation::Reject(given.required("agreement")?))?,
             _ => return Ok(None),
         }))
+    }
+
+    /// Fails if the bytes of this write would differ in a retry, so that no id could protect it.
+    pub(super) fn allow_id(&self) -> Result<(), Error> {
+        if let Self::ReplaceRules { .. } = self {
+            return Err(Error::invalid("with an id, give `replaces` too"));
+        }
+        if let Self::CreateConfidential(..) | Self::ChangeReaders(..) = self {
+            return Err(Error::invalid(
+                "this call takes no id, because it is safe to repeat without one",
+            ));
+        }
+        Ok(())
     }
 
     fn of(operation: &Operation) -> Result<Self, Error> {
