@@ -150,16 +150,6 @@ impl Rulebook {
         &self.labels
     }
 
-    /// Returns the label of the choice or company that is the `value` of `field`, or else `value`.
-    pub fn label_of<'a>(&'a self, field: &'a Field, value: &'a str) -> &'a str {
-        let labels = if field.kind == Kind::Member {
-            &self.labels
-        } else {
-            &field.choice_labels
-        };
-        labels.get(value).map_or(value, String::as_str)
-    }
-
     /// Returns the spaces in the order of the file.
     pub fn spaces(&self) -> &[Space] {
         &self.spaces

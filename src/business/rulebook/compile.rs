@@ -131,10 +131,7 @@ impl Compiler<'_> {
                 rules.push(rule(RuleKind::Change, Some(field), message, &condition));
             }
 
-            let Kind::Lines(columns) = &field.kind else {
-                continue;
-            };
-            for column in columns {
+            for column in field.columns() {
                 if let Some((target, exists)) = self.reference("l", column) {
                     let message = format!("{} in {name} must exist in {target}", column.name);
                     let condition = format!("{is_unchanged} || {}", each_line(field, &exists));
@@ -159,8 +156,7 @@ impl Compiler<'_> {
         space: &'a Space,
         template: &KeyTemplate,
     ) -> Vec<(&'a Field, Option<char>)> {
-        let declared = |name| space.fields.iter().find(|field| field.name == name);
-        let fields = Vec::from_iter(template.fields().filter_map(declared));
+        let fields = Vec::from_iter(template.fields().filter_map(|name| space.field(name)));
         assert_eq!(fields.len(), template.parts.len());
 
         // A reference to a key of several fields contains a separator, so it must be the free one.

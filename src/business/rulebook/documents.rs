@@ -34,7 +34,7 @@ impl Space {
     /// Returns whether a public document is declared as erasable, which needs format 7.
     pub fn declares_erasable_content(&self) -> bool {
         self.fields.iter().any(|field| {
-            let columns = columns_of(field);
+            let columns = field.columns();
             field.has_erasable_content || columns.iter().any(|column| column.has_erasable_content)
         })
     }
@@ -68,15 +68,7 @@ fn has_document(field: &Field) -> bool {
 
 fn has_lasting_document(field: &Field) -> bool {
     let is_lasting = field.kind == Kind::Document && !field.has_erasable_content;
-    !field.is_erasable && (is_lasting || columns_of(field).iter().any(has_lasting_document))
-}
-
-fn columns_of(field: &Field) -> &[Field] {
-    if let Kind::Lines(columns) = &field.kind {
-        columns
-    } else {
-        &[]
-    }
+    !field.is_erasable && (is_lasting || field.columns().iter().any(has_lasting_document))
 }
 
 /// Returns the index of the first space whose companion cannot exist, and the reason.

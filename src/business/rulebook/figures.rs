@@ -30,7 +30,7 @@ const COLUMNS_MAX: usize = 64;
 pub type Figures = Vec<(String, Option<String>)>;
 
 /// A total, or a formula over the totals of its record.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Figure {
     /// The name, which no field of the space has.
@@ -212,17 +212,13 @@ impl FigureFormula {
     }
 }
 
-/// Adds zeros, so that a formula is written like the totals beside it.
-fn padded(mut digits: String, places: u8) -> String {
+/// Adds zeros to a number that has fewer than `places` decimals.
+pub(crate) fn padded(digits: String, places: u8) -> String {
     if places == 0 || digits.contains(['e', 'E']) {
         return digits;
     }
-    if !digits.contains('.') {
-        digits.push('.');
-    }
-
-    let present = digits.rsplit('.').next().map_or(0, str::len);
-    digits + &"0".repeat(usize::from(places).saturating_sub(present))
+    let (whole, fraction) = digits.split_once('.').unwrap_or((&digits, ""));
+    format!("{whole}.{fraction:0<width$}", width = usize::from(places))
 }
 
 impl Space {

@@ -210,10 +210,5 @@ impl fmt::Display for Kind {
 
 /// Returns whether the kind of `field`, or of a field of its lines, passes `test`.
 pub fn has_kind(field: &Field, test: &impl Fn(&Kind) -> bool) -> bool {
-    if let Kind::Lines(columns) = &field.kind
-        && columns.iter().any(|column| has_kind(column, test))
-    {
-        return true;
-    }
-    test(&field.kind)
+    test(&field.kind) || field.columns().iter().any(|column| has_kind(column, test))
 }

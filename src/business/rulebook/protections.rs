@@ -123,10 +123,8 @@ fn paths(fields: &[Field]) -> Vec<(String, &Field)> {
     let mut paths = Vec::new();
     for field in fields {
         paths.push((field.name.clone(), field));
-        if let Kind::Lines(columns) = &field.kind {
-            for column in columns {
-                paths.push((format!("{}.{}", field.name, column.name), column));
-            }
+        for column in field.columns() {
+            paths.push((format!("{}.{}", field.name, column.name), column));
         }
     }
     paths

@@ -286,16 +286,13 @@ impl Space {
             Reason::NotJson { .. } | Reason::OutOfSteps | Reason::OutOfMemory
         );
         if is_unreadable {
-            return Err(Mismatch {
-                field: None,
-                message: reason.to_string(),
-            });
+            return Err(Mismatch::new(None, reason.to_string()));
         }
         if !value.trim_ascii_start().starts_with(b"{") {
-            return Err(Mismatch {
-                field: None,
-                message: "the value must be a JSON object".into(),
-            });
+            return Err(Mismatch::new(
+                None,
+                "the value must be a JSON object".into(),
+            ));
         }
 
         Err(Mismatch {

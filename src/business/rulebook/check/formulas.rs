@@ -74,9 +74,7 @@ fn missing_round(book: &Rulebook, field: &Field, formula: &Formula) -> Option<St
             continue;
         };
         inputs.push(declared);
-        if let Form::Lines(columns) = Form::of(&declared.kind) {
-            inputs.extend(columns);
-        }
+        inputs.extend(declared.columns());
     }
 
     if places_of_result(source, &inputs)?.min(PLACES_UNLIMITED) <= allowed {

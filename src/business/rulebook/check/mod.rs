@@ -58,6 +58,15 @@ pub struct Finding {
 }
 
 impl Finding {
+    fn of_file(message: String) -> Self {
+        let space = String::new();
+        Self {
+            line: 1,
+            space,
+            message,
+        }
+    }
+
     fn new(space: &Space, line: usize, message: &str) -> Self {
         Self {
             line,
@@ -79,11 +88,9 @@ impl Rulebook {
     pub fn refusals(&self) -> Vec<Finding> {
         let mut refusals = Vec::new();
         if self.edition == Edition::First {
-            refusals.push(Finding {
-                line: 1,
-                space: String::new(),
-                message: "the file must begin with the line `edition = 2`".into(),
-            });
+            refusals.push(Finding::of_file(
+                "the file must begin with the line `edition = 2`".into(),
+            ));
         }
 
         if !self.spaces.iter().any(Space::has_private_fields) {
@@ -115,13 +122,11 @@ impl Rulebook {
         }
 
         if self.spaces.is_empty() {
-            report.warnings.push(Finding {
-                line: 1,
-                space: String::new(),
-                message: "the file declares no spaces. If an export wrote it, check whether that \
+            report.warnings.push(Finding::of_file(
+                "the file declares no spaces. If an export wrote it, check whether that \
                           export failed"
                     .into(),
-            });
+            ));
         }
 
         for name in self
@@ -129,11 +134,9 @@ impl Rulebook {
             .keys()
             .filter(|name| !self.has_partners && !self.members.contains(*name))
         {
-            report.warnings.push(Finding {
-                line: 1,
-                space: String::new(),
-                message: format!("{name:?} has a label, but is not a company of this file"),
-            });
+            report.warnings.push(Finding::of_file(format!(
+                "{name:?} has a label, but is not a company of this file"
+            )));
         }
 
         for space in &self.spaces {

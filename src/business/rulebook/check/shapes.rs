@@ -499,19 +499,10 @@ fn undeclared(name: &str, fields: &[Field]) -> String {
 }
 
 fn form_of_time(shape: &Shape<'_>) -> Option<&'static str> {
-    match shape {
-        Shape::Date => Some("a date such as 2027-01-31"),
-        Shape::Time => Some("a time such as 2027-01-31T12:00:00Z"),
-        Shape::Any
-        | Shape::Null
-        | Shape::Hidden
-        | Shape::Bool(_)
-        | Shape::Number
-        | Shape::Text(_)
-        | Shape::Record { .. }
-        | Shape::Change
-        | Shape::List(_) => None,
+    if let Shape::Date = shape {
+        return Some("a date such as 2027-01-31");
     }
+    matches!(shape, Shape::Time).then_some("a time such as 2027-01-31T12:00:00Z")
 }
 
 /// Returns the rest of `text` if it begins with a valid date.

@@ -10,7 +10,7 @@ use consortium_rules::unstable::{FreeName, free_names};
 
 use super::Names;
 use crate::check::tokens::{is_number, is_string, is_word, tokens};
-use crate::field::{Field, Kind};
+use crate::field::Field;
 use crate::space::Space;
 
 /// A path such as `fee`, `order.fee` or `line.discount` that ends with an optional field.
@@ -129,10 +129,8 @@ impl<'a> Names<'a> {
 
     /// A loop's variable can stand for a line of any record, so only the name can decide.
     fn has_optional_column(self, name: &str) -> bool {
-        let mut fields = self.spaces.iter().flat_map(|space| &space.fields);
-        fields.any(|field| {
-            matches!(&field.kind, Kind::Lines(columns)
-                if columns.iter().any(|column| column.name == name && column.is_optional))
-        })
+        let fields = self.spaces.iter().flat_map(|space| &space.fields);
+        let mut columns = fields.flat_map(Field::columns);
+        columns.any(|column| column.name == name && column.is_optional)
     }
 }

@@ -13,6 +13,7 @@ use consortium_rules::{Example, Revision, RuleSet};
 
 use super::Formula;
 use crate::field::{Derivation, Field, Kind};
+use crate::figures::padded;
 use crate::private::{Missing, PrivateWrite, View};
 use crate::space::{Mismatch, Space};
 
@@ -341,15 +342,7 @@ pub(crate) fn is_same(one: Option<&str>, other: Option<&str>) -> bool {
 /// Writes an amount with all its decimal places, as people expect of money.
 fn to_json(value: Scalar, kind: &Kind) -> String {
     match (value, kind) {
-        (
-            Scalar::Number(number),
-            Kind::Decimal {
-                places: Some(places @ 1..),
-            },
-        ) if !number.contains(['e', 'E']) => {
-            let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
-            format!("{whole}.{fraction:0<width$}", width = usize::from(*places))
-        }
+        (Scalar::Number(number), Kind::Decimal { places }) => padded(number, places.unwrap_or(0)),
         (Scalar::Number(number), _) => number,
         (Scalar::Text(text), _) => serde_json::Value::from(text).to_string(),
         (Scalar::Bool(value), _) => value.to_string(),

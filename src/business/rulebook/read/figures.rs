@@ -1,7 +1,5 @@
 //! Reads the formulas over a record's totals, and lists them together with those totals.
 
-use std::collections::BTreeSet;
-
 use consortium_rules::LARGE_RULES_BYTES_MAX;
 use consortium_rules::unstable::{FreeName, Scalar, free_names};
 
@@ -43,14 +41,11 @@ pub(super) fn figure(item: Item<'_>, space: &Space) -> Result<Figure, Error> {
 fn of_total(declared: &SpaceTotal) -> Figure {
     Figure {
         name: declared.name.clone(),
-        label: None,
-        unit: None,
         places: Some(declared.total.places()),
         choices: declared.choices.clone(),
         has_months: declared.month.is_some(),
         totals: [declared.name.clone()].into(),
-        fields: BTreeSet::new(),
-        formula: None,
+        ..Figure::default()
     }
 }
 
@@ -65,14 +60,9 @@ fn of_formula(name: &str, source: &str, space: &Space) -> Result<Figure, String>
 
     let mut figure = Figure {
         name: name.into(),
-        label: None,
-        unit: None,
         places: Some(0),
-        choices: Vec::new(),
         has_months: true,
-        totals: BTreeSet::new(),
-        fields: BTreeSet::new(),
-        formula: None,
+        ..Figure::default()
     };
     let mut ones = Fields::parse(b"{}");
     for piece in &formula.pieces {

@@ -116,9 +116,7 @@ fn add_to_group(
 }
 
 fn check_field(field: &Field, space: &Space) -> Result<(), String> {
-    let is_reference = |field: &Field| matches!(field.kind, Kind::Reference { .. });
-    let has_reference =
-        matches!(&field.kind, Kind::Lines(columns) if columns.iter().any(is_reference));
+    let is_reference = |kind: &Kind| matches!(kind, Kind::Reference { .. });
 
     let flaw = if !space.is_enforced() {
         "a confidential or forgettable space cannot have private fields, because the members must \
@@ -128,7 +126,7 @@ fn check_field(field: &Field, space: &Space) -> Result<(), String> {
     } else if space.settings.keep != Keep::default() {
         "a space with private fields must keep all versions, because their encrypted values would \
          outlast the record's history: make the field erasable instead"
-    } else if is_reference(field) || has_reference {
+    } else if crate::has_kind(field, &is_reference) {
         "a private field cannot be a reference, because looking it up would show it to the \
          members: use the type text"
     } else {
@@ -148,7 +146,7 @@ fn reader_field<'a>(
         return Err("a reader cannot be called erasable".into());
     }
 
-    match space.fields.iter().find(|field| field.name == reader) {
+    match space.field(reader) {
         Some(field) if field.kind == Kind::Member && !field.is_private() => Ok(Some(field)),
         Some(_) => Err(format!(
             "the reader {reader} must be a public field of the type member"
@@ -175,10 +173,8 @@ fn private_use<'a>(
     uses: &'a FieldUses,
     compiler: &Compiler<'_>,
 ) -> Option<&'a (Record, String)> {
-    let is_private_in = |space: &Space, name: &str| {
-        let mut fields = space.fields.iter();
-        fields.any(|field| field.name == name && field.is_private())
-    };
+    let is_private_in =
+        |space: &Space, name: &str| space.field(name).is_some_and(Field::is_private);
 
     uses.iter().find(|(record, name)| match record {
         Record::Old | Record::New | Record::Changed => is_private_in(space, name),

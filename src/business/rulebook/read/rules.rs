@@ -150,21 +150,11 @@ fn check_defaults(space: &Space, table: &Table<'_>) -> Result<(), Error> {
 
 /// Each field needs a rule. Generating or analysing thousands of them would take much memory.
 pub(super) fn check_field_count(space: &Space, item: Item<'_>) -> Result<(), Error> {
-    if field_count(&space.fields) > LARGE_RULES_MAX {
+    let columns = space.fields.iter().flat_map(Field::columns);
+    if space.fields.len() + columns.count() > LARGE_RULES_MAX {
         return Err(item.key_error("this space has more fields than its 128 rules can check"));
     }
     Ok(())
-}
-
-/// Counts the fields, including those of their lines.
-fn field_count(fields: &[Field]) -> usize {
-    let mut count = fields.len();
-    for field in fields {
-        if let Kind::Lines(columns) = &field.kind {
-            count += columns.len();
-        }
-    }
-    count
 }
 
 pub(super) fn is_deletable(space: &Space, table: &Table<'_>) -> Result<bool, Error> {
@@ -188,9 +178,8 @@ fn is_protected(space: &Space, table: &Table<'_>) -> Result<bool, Error> {
 
 /// Checks that a rule can build the keys that `field` refers to.
 fn check_references(field: &Field, compiler: &Compiler<'_>) -> Result<(), String> {
-    if let Kind::Lines(columns) = &field.kind {
-        let mut columns = columns.iter();
-        return columns.try_for_each(|column| check_references(column, compiler));
+    for column in field.columns() {
+        check_references(column, compiler)?;
     }
     let Some(target) = compiler.target(&field.kind) else {
         return Ok(());
