@@ -3,7 +3,7 @@
 //! Marks for debit and credit, such as `CR`, are not read, because a bank and its customer give
 //! them opposite signs.
 
-use crate::number::{self, is_digits};
+use crate::number;
 
 pub(crate) const MINUS_SIGNS: [char; 3] = ['-', '−', '–'];
 /// Only known currencies are removed, so that `5 MIO` or `12 PCS` is an error.
@@ -88,7 +88,7 @@ impl<'a> Amount<'a> {
         if readings
             .iter()
             .flatten()
-            .any(|number| number.is_grouped && !number.has_fraction)
+            .any(|number| number.is_grouped_whole)
         {
             return None;
         }
@@ -101,14 +101,8 @@ impl<'a> Amount<'a> {
 
     /// Returns the amount as a JSON number, if its decimal sign is `decimal`.
     pub(crate) fn to_json(&self, decimal: char) -> Option<String> {
-        let number = if decimal == '.' && has_indian_groups(self.digits) {
-            number::parse(&self.digits.replace(',', ""), decimal)
-        } else {
-            number::parse(self.digits, decimal)
-        };
-
         let sign = if self.is_negative { "-" } else { "" };
-        Some([sign, &number?.json].concat())
+        Some([sign, &number::parse(self.digits, decimal)?.json].concat())
     }
 }
 
@@ -145,19 +139,4 @@ pub(crate) fn can_mean(unit: &str, declared: &str) -> bool {
 pub(crate) fn is_amount(cell: &str) -> bool {
     Amount::split(cell)
         .is_some_and(|amount| amount.to_json('.').is_some() || amount.to_json(',').is_some())
-}
-
-/// Returns whether `digits` are grouped like `12,34,567.00`.
-fn has_indian_groups(digits: &str) -> bool {
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
-    let groups = Vec::from_iter(whole.split(','));
-    let [first, middle @ .., last] = &groups[..] else {
-        return false;
-    };
-
-    is_digits(fraction)
-        && (1..=2).contains(&first.len())
-        && !middle.is_empty()
-        && middle.iter().all(|group| group.len() == 2)
-        && last.len() == 3
 }

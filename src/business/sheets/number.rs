@@ -12,8 +12,8 @@ pub(crate) const GROUPING: [char; 7] = ['.', ',', ' ', '\u{a0}', '\u{202f}', '\'
 /// One way to read a cell.
 pub(crate) struct Number {
     pub(crate) json: String,
-    pub(crate) is_grouped: bool,
-    pub(crate) has_fraction: bool,
+    /// Whether it is like `1.250`, whose sign could also start a fraction.
+    pub(crate) is_grouped_whole: bool,
 }
 
 pub(crate) fn is_digits(text: &str) -> bool {
@@ -55,8 +55,7 @@ pub(crate) fn parse(cell: &str, decimal: char) -> Option<Number> {
     let sign = if unsigned == cell { "" } else { "-" };
     Some(Number {
         json: with_point(sign, digits, point),
-        is_grouped: grouping.is_some(),
-        has_fraction: !fraction.is_empty(),
+        is_grouped_whole: grouping.is_some() && fraction.is_empty(),
     })
 }
 
@@ -78,12 +77,19 @@ pub(crate) fn written_out(json: &str, places: u8) -> Option<String> {
     Some(with_point(sign, digits, point))
 }
 
+/// Returns whether `whole` has groups of three digits, or India's as in `12,34,567`.
 fn has_groups(whole: &str, grouping: char) -> bool {
-    let mut groups = whole.split(grouping);
-    let is_first = |group: &str| is_digits(group) && group.len() <= 3 && !group.starts_with('0');
+    let groups = Vec::from_iter(whole.split(grouping));
+    let [first, middle @ .., last] = &groups[..] else {
+        return false;
+    };
+    let has_size =
+        |size: usize| first.len() <= size && middle.iter().all(|group| group.len() == size);
     GROUPING.contains(&grouping)
-        && groups.next().is_some_and(is_first)
-        && groups.all(|group| is_digits(group) && group.len() == 3)
+        && groups.iter().all(|group| is_digits(group))
+        && !first.starts_with('0')
+        && last.len() == 3
+        && (has_size(3) || (grouping == ',' && has_size(2)))
 }
 
 /// Puts the decimal point after `point` of the digits, and adds zeros if that is outside them.

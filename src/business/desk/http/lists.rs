@@ -232,27 +232,28 @@ async fn partial_records(call: Call) -> Answer<api::PartialRecords> {
 }
 
 async fn workbook(call: Call) -> Result<Attachment, Problem> {
-    let mut current = call.desk.current().await;
-    let selection = prepare(&call, &mut current).await?;
-    let columns = call.parameters.all("column");
-
-    let name = format!("{}.xlsx", call.space);
-    let reader = call.clone();
-    let file = call.desk.search(move |desk| {
-        desk.workbook(&reader.caller, current?, &reader.space, selection, &columns)
-    });
-    send_file(&call, &name, file).await
+    let current = call.desk.current().await;
+    export(call, current, false).await
 }
 
 async fn partial_workbook(call: Call) -> Result<Attachment, Problem> {
-    let mut current = call.desk.current_soon().await;
-    let selection = prepare(&call, &mut current).await?;
-    let columns = call.parameters.all("column");
+    let current = call.desk.current_soon().await;
+    export(call, current, true).await
+}
 
-    let name = format!("{}-partial.xlsx", call.space);
-    let reader = call.clone();
+async fn export(
+    call: Call,
+    mut current: Result<Current, Problem>,
+    is_partial: bool,
+) -> Result<Attachment, Problem> {
+    let selection = prepare(&call, &mut current).await?;
+    let end = if is_partial { "-partial" } else { "" };
+    let name = format!("{}{end}.xlsx", call.space);
+
+    let Call { caller, space, .. } = call.clone();
+    let columns = call.parameters.all("column");
     let file = call.desk.search(move |desk| {
-        desk.partial_workbook(&reader.caller, current, &reader.space, selection, &columns)
+        desk.workbook(&caller, current, &space, selection, &columns, is_partial)
     });
     send_file(&call, &name, file).await
 }

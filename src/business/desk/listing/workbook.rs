@@ -7,7 +7,7 @@ use consortium_sheets::{ListCell, ListColumn, ListWriter, WorkbookError, Zone};
 use serde_json::json;
 
 use super::column::Column;
-use super::{Selection, Source, gaps, select};
+use super::{Selection, gaps, select};
 use crate::access::caller::Caller;
 use crate::access::view::{View, Visible};
 use crate::api::{Gap, Lack, RecordState};
@@ -20,64 +20,47 @@ use crate::spaces::{Book, text_of};
 use crate::totals::Lacks;
 
 impl Desk {
-    /// Returns all rows of `selection` with the fields in `columns`, or with all if it is empty.
+    /// Returns all rows of `selection` with the fields in `columns`, or with all if it is empty. The
+    /// first sheet of a partial workbook says what the others lack.
     pub(crate) fn workbook(
-        &self,
-        caller: &Caller,
-        current: Current,
-        space: &str,
-        selection: Selection,
-        columns: &[String],
-    ) -> Result<Vec<u8>, Problem> {
-        let source = self.current_source(current, space)?;
-        let refuse = |gaps: &[Gap]| gaps::refuse(gaps, "partial-workbook");
-        export(source, caller, space, selection, columns, refuse)
-    }
-
-    /// Like [`Desk::workbook`], but the first sheet says what the others lack.
-    pub(crate) fn partial_workbook(
         &self,
         caller: &Caller,
         current: Result<Current, Problem>,
         space: &str,
-        selection: Selection,
+        mut selection: Selection,
         columns: &[String],
+        may_be_partial: bool,
     ) -> Result<Vec<u8>, Problem> {
-        let source = self.any_source(current, space);
-        export(source, caller, space, selection, columns, |_| Ok(()))
-    }
-}
+        let source = if may_be_partial {
+            self.any_source(current, space)
+        } else {
+            self.current_source(current?, space)?
+        };
+        let book = Arc::clone(&source.copy.book);
+        let view = &selection.view(caller, &book, space)?;
+        let columns = columns_named(columns, view)?;
 
-fn export(
-    source: Source<'_>,
-    caller: &Caller,
-    space: &str,
-    mut selection: Selection,
-    columns: &[String],
-    admit: impl Fn(&[Gap]) -> Result<(), Problem>,
-) -> Result<Vec<u8>, Problem> {
-    let book = Arc::clone(&source.copy.book);
-    let view = &selection.view(caller, &book, space)?;
-    let columns = columns_named(columns, view)?;
+        selection.limit = ListWriter::ROWS_MAX;
+        let mut listed = select(source, view, &selection)?;
 
-    selection.limit = ListWriter::ROWS_MAX;
-    let mut listed = select(source, view, &selection)?;
-
-    let mut lacks = Lacks::new();
-    for row in &listed.rows {
-        let of_fields = columns.iter().filter_map(|column| match column {
-            ListColumn::Field(field) => row.lack_of(&field.name),
-            ListColumn::Changed | ListColumn::Value | ListColumn::Warning => None,
-        });
-        for lack in of_fields.chain(row.lack()) {
-            lacks.entry(lack).or_insert_with(|| Some(row.key.clone()));
+        let mut lacks = Lacks::new();
+        for row in &listed.rows {
+            let of_fields = columns.iter().filter_map(|column| match column {
+                ListColumn::Field(field) => row.lack_of(&field.name),
+                ListColumn::Changed | ListColumn::Value | ListColumn::Warning => None,
+            });
+            for lack in of_fields.chain(row.lack()) {
+                lacks.entry(lack).or_insert_with(|| Some(row.key.clone()));
+            }
         }
-    }
-    listed.gaps.extend(gaps::of_rows(&lacks, view.space()));
+        listed.gaps.extend(gaps::of_rows(&lacks, view.space()));
 
-    admit(&listed.gaps)?;
-    let zone = &selection.time_zone;
-    write(&book, view, columns, zone, &listed.rows, &listed.gaps)
+        if !may_be_partial {
+            gaps::refuse(&listed.gaps, "partial-workbook")?;
+        }
+        let zone = &selection.time_zone;
+        write(&book, view, columns, zone, &listed.rows, &listed.gaps)
+    }
 }
 
 pub(super) fn columns_named<'b>(

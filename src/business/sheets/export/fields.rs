@@ -358,7 +358,7 @@ impl Listing {
         } else if number::is_numeric(cell) && !number::is_code(cell.trim()) {
             // Exports have no grouping, so `1.234` may come from a locale with the other sign.
             let number = number::parse(cell.trim(), self.decimal);
-            let number = number.filter(|number| number.has_fraction || !number.is_grouped);
+            let number = number.filter(|number| !number.is_grouped_whole);
             let number = number.ok_or_else(|| Problem::ExportedNumber {
                 column: column(),
                 cell: cell.to_owned(),
