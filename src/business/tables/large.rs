@@ -228,25 +228,14 @@ fn decode(mut rest: &[u8]) -> Option<String> {
 
 /// Parses the text of a `bytea` value. Returns `None` unless [`to_hex`] would restore that text.
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |letter: u8| match letter {
-        b'0'..=b'9' => Some(letter - b'0'),
-        b'a'..=b'f' => Some(letter - b'a' + 10),
-        _ => None,
-    };
-
-    let pairs = text.strip_prefix("\\x")?.as_bytes().chunks(2);
-    pairs
-        .map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?))
-        .collect()
+    // The library also accepts capitals and the prefix `0x`, which `to_hex` would not restore.
+    let digits = text.strip_prefix("\\x")?;
+    if digits.starts_with("0x") || digits.bytes().any(|digit| digit.is_ascii_uppercase()) {
+        return None;
+    }
+    const_hex::decode(digits).ok()
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(2 + 2 * bytes.len());
-    text.push_str("\\x");
-    for byte in bytes {
-        text.push(DIGITS[usize::from(byte >> 4)].into());
-        text.push(DIGITS[usize::from(byte & 15)].into());
-    }
-    text
+    format!("\\x{}", const_hex::encode(bytes))
 }

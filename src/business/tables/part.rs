@@ -280,7 +280,11 @@ impl Part {
         }
 
         self.flaws.push(Flaw {
-            error: PartError::new(written.owner, written.place, why),
+            error: PartError {
+                owner: written.owner.into(),
+                key: written.place.key(written.owner),
+                why,
+            },
             value: written.value.clone(),
         });
     }
@@ -314,13 +318,5 @@ impl Change {
     pub fn bytes(&self) -> usize {
         let row = self.row.as_ref().map_or(0, String::len);
         size_of::<Self>() + self.table.len() + self.key.len() + row
-    }
-}
-
-impl PartError {
-    fn new(owner: &str, place: Place<'_>, why: String) -> Self {
-        let key = place.key(owner);
-        let owner = owner.into();
-        Self { owner, key, why }
     }
 }

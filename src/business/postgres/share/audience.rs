@@ -19,13 +19,14 @@ use consortium_confidential::{Header, Names};
 use consortium_records::{
     Code, Condition, ConfidentialSpace, NewSpace, Query, Rules, Transaction, Who,
 };
-use consortium_tables::{DELETED, Place, Position, space_of, split_owner};
+use consortium_tables::{DELETED, Place, Position, space_of};
 use tokio::time::Instant;
 
 use super::super::Halt;
 use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::Plan;
+use super::leftovers::member_of;
 use super::operations::judge;
 use super::outbox::CHANGES_MAX;
 
@@ -162,7 +163,7 @@ impl Inventory {
         }
 
         let rules = Rules {
-            writers: [Who::Member(member(plan).into())].into(),
+            writers: [Who::Member(member_of(&plan.owner).into())].into(),
             ..Rules::default()
         };
         let new = NewSpace::new(Bytes::from(self.prefix.clone()), rules);
@@ -292,10 +293,6 @@ pub(super) fn readers_changed() -> Halt {
     Halt::passing("the readers of the audience or their keys have changed")
 }
 
-fn member<'a>(plan: &'a Plan<'_>) -> &'a str {
-    split_owner(&plan.owner).map_or(&plan.owner, |(member, _)| member)
-}
-
 /// Returns the lowest epoch that every reader can open.
 fn latest_first_epoch(space: &ConfidentialSpace) -> u32 {
     let epochs = space.readers.values().map(|reader| reader.first_epoch);
@@ -322,7 +319,8 @@ async fn checked_space(
     }
 
     let readers = || space.readers.values().map(|reader| &reader.who);
-    let is_expected = |who: &&Who| plan.readers.contains(who) || who.member() == Some(member(plan));
+    let is_expected =
+        |who: &&Who| plan.readers.contains(who) || who.member() == Some(member_of(&plan.owner));
     if let Some(who) = readers().find(|who| !is_expected(who)) {
         let who = plain(&who.to_string());
         return Err(Halt::stop(

@@ -16,7 +16,7 @@ use super::super::halt::plain;
 use super::super::pgoutput::{self, Cell, Change, Tuple};
 use super::super::replication::Replication;
 use super::catalog::{Attribute, Definition, Part, TypeId};
-use super::entry::Entry;
+use super::entry::{Entry, live};
 use super::follow::Follower;
 use super::obstacles::Obstacle;
 use super::rows::{Shape, digest};
@@ -179,9 +179,7 @@ impl Follower<'_> {
     /// trace of it. The root then has rows on the ledger that it has lost in the source, and if the
     /// partition is also shared on its own, it has missed those changes.
     async fn on_partition(&mut self, root: u32, partition: u32) -> Result<(), Halt> {
-        let mut tables = self.selection.tables.iter();
-        let table = tables.find(|table| table.definition.oid == root);
-        let table = table.filter(|table| {
+        let table = self.selection.table(root).filter(|table| {
             table
                 .definition
                 .parts
@@ -266,9 +264,8 @@ impl Follower<'_> {
     ) -> Result<bool, Halt> {
         let Shape { name, schema, .. } = &table.shape;
 
-        let mut tables = self.selection.tables.iter();
-        if let Some(source) =
-            tables.find(|source| source.definition.oid == table.oid && source.is_whole())
+        if let Some(source) = self.selection.table(table.oid)
+            && source.is_whole()
         {
             self.plan.report.note(&format!(
                 "updates of {0} omit unchanged long values, so share has to read them from the \
@@ -346,8 +343,7 @@ impl Follower<'_> {
         oid: u32,
         attributes: &[pgoutput::Attribute],
     ) -> Result<Option<Followed>, Halt> {
-        let mut entries = self.entries.iter();
-        let found = entries.find(|(_, entry)| entry.origin.oid == oid && entry.is_live());
+        let found = live(&self.entries).find(|(_, entry)| entry.origin.oid == oid);
         let found = found.filter(|(name, _)| !self.comparisons.is_clearing(name));
         let Some((name, old)) = found.map(|(name, entry)| (name.clone(), entry.clone())) else {
             return Ok(None);
@@ -375,10 +371,7 @@ impl Follower<'_> {
                 type_oid: attribute.type_oid,
                 modifier: attribute.modifier,
             },
-            is_filled: now
-                .columns
-                .iter()
-                .any(|column| column.number == number && column.is_filled),
+            is_filled: now.column(number).is_some_and(|column| column.is_filled),
             ..Attribute::default()
         };
         let described: Vec<Attribute> = attributes.iter().zip(numbers).map(describe).collect();

@@ -27,7 +27,7 @@ use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
 use super::super::lag::LOOK_EVERY;
 use super::consent::{self, Consent};
-use super::entry::{Entries, Entry, assign_names};
+use super::entry::{Entries, Entry, assign_names, live};
 use super::restriction::Restriction;
 use super::rows::{Digest, Shape, digest};
 use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
@@ -100,9 +100,8 @@ struct Checker<'a> {
 
 /// Returns whether a check is running in this database. `share` then writes its position promptly.
 pub(super) async fn is_running(source: &SourceSession) -> Result<bool, Halt> {
-    let ask = format!("SELECT NOT pg_try_advisory_xact_lock({LOCK})");
-    let named = [(&source.slot as _, Type::TEXT)];
-    Ok(source.client.query_typed_one(&ask, &named).await?.get(0))
+    let ask = format!("SELECT WHERE NOT pg_try_advisory_xact_lock({LOCK})");
+    source.selects_for_slot(&ask).await
 }
 
 /// Compares the chosen tables with the ledger. If `plan` chooses none, compares those that the
@@ -116,8 +115,7 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
     let source = SourceSession::of(plan).await?;
     let mut definitions = Definitions::read(plan, &source).await?;
 
-    let scanners = Scanners::new(source.another().await?, &plan.ledger, &plan.owner);
-    let (scanners, findings) = scanners.await?;
+    let (scanners, findings) = Scanners::new(plan, &source).await?;
     let mut checker = Checker {
         plan,
         source: &source,
@@ -221,8 +219,8 @@ impl Definitions {
 
     /// Returns the names of the live tables on the ledger that are not selected in the source.
     fn unselected(&self) -> impl Iterator<Item = &str> {
-        let live = self.entries.iter().filter(|(_, entry)| entry.is_live());
-        live.filter(|(name, _)| !self.names.contains(name))
+        live(&self.entries)
+            .filter(|(name, _)| !self.names.contains(name))
             .map(|(name, _)| name.as_str())
     }
 
@@ -249,7 +247,6 @@ fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
         return plan.choice.clone();
     }
 
-    let live = || entries.iter().filter(|(_, entry)| entry.is_live());
     let name = |(name, entry): (&String, &Entry)| {
         if entry.lacks_origin() {
             quoted(name)
@@ -258,7 +255,7 @@ fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
         }
     };
     let own = || Choice::Own {
-        tables: live().map(name).collect(),
+        tables: live(entries).map(name).collect(),
         schemas: Vec::new(),
         has_all_tables: false,
         restriction: plan.is_for_audience().then(|| Restriction {
@@ -267,7 +264,7 @@ fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
         }),
     };
 
-    let publication = live().find_map(|(_, entry)| entry.origin.publication.clone());
+    let publication = live(entries).find_map(|(_, entry)| entry.origin.publication.clone());
     publication.map_or_else(own, Choice::Publication)
 }
 

@@ -93,8 +93,7 @@ pub(super) struct Comparisons {
 
 impl Comparisons {
     pub(super) async fn new(plan: &Plan<'_>, source: &SourceSession) -> Result<Self, Halt> {
-        let source = source.another().await?;
-        let (scanners, findings) = Scanners::new(source, &plan.ledger, &plan.owner).await?;
+        let (scanners, findings) = Scanners::new(plan, source).await?;
         Ok(Self {
             running: BTreeMap::new(),
             scanners,

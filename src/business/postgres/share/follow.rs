@@ -27,7 +27,7 @@ use super::super::pgoutput::Message;
 use super::super::replication::Replication;
 use super::changes::Relation;
 use super::comparisons::Comparisons;
-use super::entry::{Entries, Entry};
+use super::entry::{Entries, Entry, live};
 use super::obstacles::Blocked;
 use super::outbox::Outbox;
 use super::reconcile::Overview;
@@ -267,9 +267,12 @@ impl<'a> Follower<'a> {
         Ok(stream)
     }
 
+    pub(super) fn live_names(&self) -> Vec<String> {
+        live(&self.entries).map(|(name, _)| name.clone()).collect()
+    }
+
     async fn compare_all(&mut self) -> Result<(), Halt> {
-        let live = self.entries.iter().filter(|(_, entry)| entry.is_live());
-        for name in live.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        for name in self.live_names() {
             self.compare_later(&name).await?;
         }
         Ok(())

@@ -21,7 +21,7 @@ const UNUSED: &str = "SELECT name, bool_or(is_slot) FROM ( \
             = hashtextextended('consortium share ' || name, 0)) \
     GROUP BY name ORDER BY name";
 
-fn member_of(owner: &str) -> &str {
+pub(super) fn member_of(owner: &str) -> &str {
     split_owner(owner).map_or(owner, |(member, _)| member)
 }
 

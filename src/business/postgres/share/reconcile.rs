@@ -16,7 +16,7 @@ use super::super::{Halt, Sharing};
 use super::changes::Relation;
 use super::comparisons::Purpose;
 use super::consent;
-use super::entry::{Entry, assign_names};
+use super::entry::{Entry, assign_names, live};
 use super::follow::Follower;
 use super::table::Table;
 
@@ -145,14 +145,10 @@ impl Follower<'_> {
     async fn end_absent_tables(&mut self, names: &[String]) -> Result<(), Halt> {
         let selection = self.selection.clone();
         let was_absent = mem::take(&mut self.overview.absent);
-        let live = self.entries.iter().filter(|(_, entry)| entry.is_live());
-        for name in live.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        for name in self.live_names() {
             let oid = self.entries[&name].origin.oid;
             let place = names.iter().position(|other| *other == name);
-            let renamed = selection
-                .tables
-                .iter()
-                .find(|table| table.definition.oid == oid);
+            let renamed = selection.table(oid);
             let reason = match (place.map(|place| &selection.tables[place].flaw), renamed) {
                 (Some(None), _) => continue,
                 (None, Some(table)) => format!("it was renamed to {}", table.target()),
@@ -224,13 +220,7 @@ impl Follower<'_> {
     }
 
     fn has_room_for(&self, name: &str) -> bool {
-        let has_room = || {
-            self.entries
-                .values()
-                .filter(|entry| entry.is_live())
-                .count()
-                < TABLES_MAX
-        };
+        let has_room = || live(&self.entries).count() < TABLES_MAX;
         match self.entries.get(name) {
             Some(entry) => entry.is_live() || has_room(),
             None => self.entries.len() < TABLES_EVER_MAX && has_room(),
@@ -302,14 +292,8 @@ impl Follower<'_> {
     /// `SELECT` on a table also returns the rows of the tables that inherit from it, but those are
     /// separate tables for the stream, and may have the same keys or further columns.
     fn unshared_children(&self, table: &Table) -> Option<String> {
-        let is_selected = |oid| {
-            self.selection
-                .tables
-                .iter()
-                .any(|table| table.definition.oid == oid)
-        };
         let children = table.definition.children.iter();
-        let children = children.filter(|child| !is_selected(child.oid));
+        let children = children.filter(|child| self.selection.table(child.oid).is_none());
         let names: Vec<&str> = children.map(|child| &child.name[..]).collect();
 
         (!names.is_empty()).then(|| {
@@ -325,8 +309,7 @@ impl Follower<'_> {
     /// Reports the state of the tables, and ends the initial copy if all of them are complete.
     pub(super) async fn conclude(&mut self) -> Result<(), Halt> {
         let report = self.plan.report;
-        let live = || self.entries.iter().filter(|(_, entry)| entry.is_live());
-        let comparing = live()
+        let comparing = live(&self.entries)
             .filter(|(_, entry)| entry.schema.copied.is_none())
             .count();
         let problems = self.overview.problems.iter().cloned();
@@ -346,8 +329,7 @@ impl Follower<'_> {
             return Ok(());
         }
 
-        let names: Vec<&str> = live().map(|(name, _)| &name[..]).collect();
-        let names = Some(plain(&names.join(", ")));
+        let names = Some(plain(&self.live_names().join(", ")));
 
         self.end_initial_copy().await?;
         self.comparisons.end_progress(report);

@@ -276,12 +276,7 @@ impl Binding {
 
     /// Returns a flaw if the filter uses a column that the table no longer has.
     pub(super) fn flaw(&self, definition: &Definition) -> Option<Flaw> {
-        let is_gone = |number: i16| {
-            definition
-                .columns
-                .iter()
-                .all(|column| column.number != number)
-        };
+        let is_gone = |number| definition.column(number).is_none();
         let (_, name) = self.inputs().iter().find(|(number, _)| is_gone(*number))?;
         Some(flaw(format!(
             "the column {} of --where was dropped. Change --where, or restart share to use the \

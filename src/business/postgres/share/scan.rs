@@ -25,6 +25,7 @@ use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
 use super::super::Halt;
 use super::super::compare::{LedgerReader, State};
 use super::super::connect::quoted;
+use super::Plan;
 use super::catalog::Part;
 use super::obstacles::Obstacle;
 use super::rows::{Digest, Shape, digest};
@@ -128,13 +129,6 @@ pub(super) struct Scanner {
     pub(super) is_slow: bool,
 }
 
-/// Why a job ends early.
-enum Interrupted {
-    Outdated,
-    Blocked(Obstacle),
-    Failed(Halt),
-}
-
 /// The progress of a scan within one table or partition.
 struct Cursor {
     /// The next chunk starts after this item of this page.
@@ -144,7 +138,7 @@ struct Cursor {
     timeout: Duration,
 }
 
-impl From<Halt> for Interrupted {
+impl From<Halt> for Found {
     fn from(halt: Halt) -> Self {
         Self::Failed(halt)
     }
@@ -175,12 +169,13 @@ impl ScannedRow {
 }
 
 impl Scanners {
-    /// `source` must be a session that nothing else uses.
+    /// Opens another session with the server of `source`, which nothing else uses.
     pub(super) async fn new(
-        source: SourceSession,
-        ledger: &LedgerReader,
-        owner: &str,
+        plan: &Plan<'_>,
+        source: &SourceSession,
     ) -> Result<(Arc<Self>, mpsc::Receiver<Finding>), Halt> {
+        let source = source.another().await?;
+
         // Without these settings, the planner may read a whole table or index to find a few pages.
         let settings = "SET enable_seqscan = off; SET max_parallel_workers_per_gather = 0";
         source.client.batch_execute(settings).await?;
@@ -188,8 +183,8 @@ impl Scanners {
         let (findings, receiver) = mpsc::channel(1);
         let scanners = Self {
             source,
-            ledger: ledger.clone(),
-            owner: owner.into(),
+            ledger: plan.ledger.clone(),
+            owner: plan.owner.clone(),
             turns: Semaphore::new(TABLES_AT_ONCE),
             findings,
         };
@@ -201,15 +196,13 @@ impl Scanner {
     /// Runs `job`. This must be a task of its own, so that it keeps reading from the database while
     /// the receiver of its findings is waiting for the ledger.
     pub(super) async fn run(self: Arc<Self>, job: Job) {
-        match self.work(job).await {
-            Ok(()) => {}
-            Err(Interrupted::Outdated) => self.report(0, Found::Outdated).await,
-            Err(Interrupted::Blocked(obstacle)) => self.report(0, Found::Blocked(obstacle)).await,
-            Err(Interrupted::Failed(halt)) => self.report(0, Found::Failed(halt)).await,
+        if let Err(found) = self.work(job).await {
+            self.report(0, found).await;
         }
     }
 
-    async fn work(&self, job: Job) -> Result<(), Interrupted> {
+    /// Fails with the finding that ends the job early.
+    async fn work(&self, job: Job) -> Result<(), Found> {
         let source = &self.common.source;
         match job {
             Job::Wait => {
@@ -333,10 +326,10 @@ impl Scanner {
     }
 
     /// Returns the audience's or the publication's row filter as SQL.
-    async fn filter(&self) -> Result<String, Interrupted> {
+    async fn filter(&self) -> Result<String, Found> {
         if let Some(filter) = self.table.condition() {
             let sql = filter.for_table(&self.table.definition);
-            return sql.ok_or(Interrupted::Outdated);
+            return sql.ok_or(Found::Outdated);
         }
 
         let Some(entry) = self.table.filter else {
@@ -350,10 +343,10 @@ impl Scanner {
         );
         let rows = self.query(&ask).await?.unwrap_or_default();
         let filter = rows.first().and_then(|row| row.get(0));
-        filter.map(str::to_owned).ok_or(Interrupted::Outdated)
+        filter.map(str::to_owned).ok_or(Found::Outdated)
     }
 
-    async fn scan(&self, part: &Part, filter: &str) -> Result<(), Interrupted> {
+    async fn scan(&self, part: &Part, filter: &str) -> Result<(), Found> {
         let mut cursor = Cursor {
             page: 0,
             item: 0,
@@ -378,7 +371,7 @@ impl Scanner {
                 let pages = row.get(0)?.parse::<u64>().ok()?;
                 Some((pages, row.get(1)?.parse::<PgLsn>().ok()?.into()))
             };
-            let (pages, read_at) = rows.next().and_then(header).ok_or(Interrupted::Outdated)?;
+            let (pages, read_at) = rows.next().and_then(header).ok_or(Found::Outdated)?;
             let rows: Vec<ScannedRow> = rows.map(ScannedRow).collect();
             cursor.advance(&rows, worked);
 
@@ -455,7 +448,7 @@ impl Scanner {
 
     /// Runs `statements` in one transaction as soon as the table is not locked, and returns their
     /// rows. Returns `None` if they time out.
-    async fn query(&self, statements: &str) -> Result<Option<Vec<SimpleQueryRow>>, Interrupted> {
+    async fn query(&self, statements: &str) -> Result<Option<Vec<SimpleQueryRow>>, Found> {
         let mut attempts = 0;
         let mut errors = 0;
         loop {
@@ -481,7 +474,7 @@ impl Scanner {
                         if self.table.condition().is_some() {
                             error.insert_str(0, "when it is read with --where, ");
                         }
-                        Interrupted::Blocked(Obstacle::Unreadable { error })
+                        Found::Blocked(Obstacle::Unreadable { error })
                     }
                     passing @ Halt::Passing(_) => passing.into(),
                 });
@@ -496,11 +489,11 @@ impl Scanner {
         }
     }
 
-    async fn check_definition(&self) -> Result<(), Interrupted> {
+    async fn check_definition(&self) -> Result<(), Found> {
         if let Some(filter) = self.table.condition()
             && !filter.is_current(&self.common.source).await?
         {
-            return Err(Interrupted::Outdated);
+            return Err(Found::Outdated);
         }
 
         let definition = &self.table.definition;
@@ -514,7 +507,7 @@ impl Scanner {
         if now.as_ref().is_some_and(is_same) {
             Ok(())
         } else {
-            Err(Interrupted::Outdated)
+            Err(Found::Outdated)
         }
     }
 }

@@ -566,10 +566,7 @@ impl Selection {
             let belongs =
                 |table: &Table| table.flaw.is_none() && table.streams_updates == streams_updates;
             for (oid, Entry { target, .. }) in entries {
-                let table = self
-                    .tables
-                    .iter()
-                    .find(|table| table.definition.oid == *oid);
+                let table = self.table(*oid);
                 let is_harmed =
                     streams_updates && table.is_some_and(|table| !table.streams_updates);
                 if is_harmed || is_started && !table.is_some_and(belongs) {

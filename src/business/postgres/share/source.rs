@@ -250,14 +250,18 @@ impl SourceSession {
     pub(super) async fn has_slot_or_publication(&self) -> Result<bool, Halt> {
         let ask = "SELECT FROM pg_replication_slots WHERE slot_name = $1 \
             UNION ALL SELECT FROM pg_publication WHERE pubname = $1";
+        self.selects_for_slot(ask).await
+    }
+
+    /// Runs `query` with the slot's name as its parameter, and returns whether it has a row.
+    pub(super) async fn selects_for_slot(&self, query: &str) -> Result<bool, Halt> {
         let named = [(&self.slot as _, Type::TEXT)];
-        Ok(self.client.execute_typed(ask, &named).await? > 0)
+        Ok(self.client.execute_typed(query, &named).await? > 0)
     }
 
     pub(super) async fn is_slot_active(&self) -> Result<bool, Halt> {
         let ask = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active";
-        let named = [(&self.slot as _, Type::TEXT)];
-        Ok(self.client.execute_typed(ask, &named).await? > 0)
+        self.selects_for_slot(ask).await
     }
 
     /// Returns the WAL position below which the slot delivers no transaction.
@@ -386,8 +390,7 @@ impl SourceSession {
     pub(super) async fn free_slot(&self) -> Result<(), Halt> {
         let end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots \
                    WHERE slot_name = $1 AND active";
-        let named = [(&self.slot as _, Type::TEXT)];
-        while self.client.execute_typed(end, &named).await? > 0 {
+        while self.selects_for_slot(end).await? {
             sleep(AGAIN).await;
         }
         Ok(())
@@ -398,8 +401,7 @@ impl SourceSession {
         self.free_slot().await?;
         let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
                     WHERE slot_name = $1";
-        let named = [(&self.slot as _, Type::TEXT)];
-        Ok(self.client.execute_typed(drop, &named).await? > 0)
+        self.selects_for_slot(drop).await
     }
 
     /// Drops our own publications, and returns whether the main one existed.

@@ -143,10 +143,12 @@ impl Table {
     fn choose_key(&mut self, listed: &[i16], version: i32) {
         let is_listed = |number: &i16| listed.contains(number);
         let is_usable = |number: &i16| {
-            let mut all = self.definition.columns.iter();
             is_listed(number)
                 && self.columns.iter().any(|column| column.number == *number)
-                && all.any(|column| column.number == *number && column.is_not_null)
+                && self
+                    .definition
+                    .column(*number)
+                    .is_some_and(|column| column.is_not_null)
         };
 
         let mut indexes = self.definition.indexes.iter();

@@ -400,7 +400,7 @@ impl Entry {
         published: &[i16],
     ) -> Option<Vec<i16>> {
         let known = self.streamed();
-        let is_dropped = |number: &i16| now.columns.iter().all(|column| column.number != *number);
+        let is_dropped = |number: &i16| now.column(*number).is_none();
         let added = self.origin.last_number + 1..=now.last_number;
         let added = added.filter(|number| published.contains(number) || is_dropped(number));
         let candidates: Vec<i16> = known.iter().copied().chain(added).collect();
@@ -463,6 +463,11 @@ fn fingerprint(value: &impl Serialize) -> String {
 
 pub(super) fn short_hash(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..16].into()
+}
+
+/// Returns the tables that are being shared.
+pub(super) fn live(entries: &Entries) -> impl Iterator<Item = (&String, &Entry)> {
+    entries.iter().filter(|(_, entry)| entry.is_live())
 }
 
 /// Returns the ledger's name for each of `tables`.
