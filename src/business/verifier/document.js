@@ -5,6 +5,7 @@
 // count, so the terms of an open agreement and a rejected transaction record no document.
 
 import { bytes, same, text } from "../../../clients/javascript/bytes.js";
+import { parseWithJsonNumbers } from "../../../clients/javascript/json.js";
 import { el, note, remark } from "../../api/page/dom.js";
 import { documentIn, fieldsOf } from "../../api/page/fields.js";
 import { sha256Of } from "../../api/page/sha256.js";
@@ -16,8 +17,6 @@ import { operationOf } from "../../api/page/transaction.js";
 /** @import { OnProgress, Outcome } from "./main.js" */
 /** @import { AnyProved, CheckedProof } from "./proof.js" */
 /** @typedef {{key: Uint8Array, value: Uint8Array | null, version?: number | null}} Written */
-
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],]/g;
 
 /**
  * @param {File} file @param {CheckedProof} proof @param {OnProgress} onProgress
@@ -120,8 +119,9 @@ function valuesOfSets(sets) {
 function documentsIn(json) {
   const places = [["", json]];
   for (const [name, field] of fieldsOf(json) ?? []) {
-    for (const [index, line] of itemsOf(field).entries()) {
-      for (const [inner, value] of fieldsOf(line) ?? []) {
+    const lines = field.startsWith("[") ? parseWithJsonNumbers(field) : [];
+    for (const [index, line] of lines.entries()) {
+      for (const [inner, value] of fieldsOf(JSON.stringify(line)) ?? []) {
         places.push([`${name}.${index}.${inner}`, value]);
       }
     }
@@ -132,22 +132,4 @@ function documentsIn(json) {
     const found = documentIn(fieldsOf(value));
     return found ? [{ ...found, path }] : [];
   });
-}
-
-/** Returns the items of valid JSON as they are written, if it is a list. @param {string} json */
-function itemsOf(json) {
-  if (!json.startsWith("[")) return [];
-
-  const items = [];
-  let depth = 0;
-  let start = 1;
-  for (const { 0: token, index } of json.matchAll(TOKEN)) {
-    if (depth === 1 && (token === "," || token === "]")) {
-      items.push(json.slice(start, index));
-      start = index + 1;
-    }
-    if (token === "{" || token === "[") depth++;
-    if (token === "}" || token === "]") depth--;
-  }
-  return items;
 }
