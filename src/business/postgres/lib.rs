@@ -18,6 +18,7 @@ mod lag;
 mod pgoutput;
 mod replication;
 pub mod share;
+mod statements;
 
 pub use self::compare::LedgerReader;
 pub use self::connect::Address;

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use consortium_tables::{Column, Schema, keeps_text};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::super::connect::{qualified, quoted};
 use super::copy::{SERIAL, TableCopy, exact_cast, output_text, rows_table, with_suffix};
-use super::fault::{ASK_OWNER, Trouble};
+use super::fault::{ASK_OWNER, Trouble, isolate, try_to};
 use super::table::column_of;
 use super::{skipped, views};
+use crate::connect::{qualified, quoted};
+use crate::statements::{Statements, Values};
 
 const COLUMN_NUMBERS: &str = "SELECT attname::text, attnum FROM pg_attribute \
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped";
@@ -44,7 +44,7 @@ pub(super) struct Migration<'a> {
 pub(super) async fn is_copy(client: &Client, table: &str) -> Result<bool, Error> {
     let ask = "SELECT FROM pg_trigger
         WHERE tgrelid = to_regclass($1) AND tgname = 'consortium_copy'";
-    Ok(client.execute_typed(ask, &[(&table, Type::TEXT)]).await? > 0)
+    Ok(client.run(ask, &[&table]).await? > 0)
 }
 
 pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result<Found, Error> {
@@ -55,8 +55,7 @@ pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result
 
     let view = qualified(namespace, name);
     let ask = "SELECT WHERE coalesce(to_regclass($1), to_regclass($2)) IS NOT NULL";
-    let names = [(&table as _, Type::TEXT), (&view as _, Type::TEXT)];
-    let is_taken = client.execute_typed(ask, &names).await? > 0;
+    let is_taken = client.run(ask, &[&table, &view]).await? > 0;
     Ok(if is_taken {
         Found::Other
     } else {
@@ -68,7 +67,7 @@ pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result
 /// then delete the application's rows.
 pub(super) async fn is_referenced(client: &Client, table: &str) -> Result<bool, Error> {
     let ask = "SELECT FROM pg_constraint WHERE confrelid = $1::regclass";
-    Ok(client.execute_typed(ask, &[(&table, Type::TEXT)]).await? > 0)
+    Ok(client.run(ask, &[&table]).await? > 0)
 }
 
 pub(super) async fn create(copy: TableCopy<'_>) -> Result<(), Trouble> {
@@ -97,19 +96,8 @@ pub(super) async fn drop_copy(client: &Client, namespace: &str, name: &str) -> R
     } else {
         format!("DROP VIEW IF EXISTS {named}; DROP TABLE IF EXISTS {table}")
     };
-    drop_if_unused(client, &statements).await
-}
-
-async fn drop_if_unused(client: &Client, statement: &str) -> Result<bool, Error> {
-    let attempt = format!("SAVEPOINT dropping; {statement}; RELEASE dropping");
-    match client.batch_execute(&attempt).await {
-        Ok(()) => Ok(true),
-        Err(error) if error.code() == Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST) => {
-            let undo = "ROLLBACK TO dropping; RELEASE dropping";
-            client.batch_execute(undo).await.map(|()| false)
-        }
-        Err(error) => Err(error),
-    }
+    let is_used = SqlState::DEPENDENT_OBJECTS_STILL_EXIST;
+    try_to(client, &statements, is_used.code()).await
 }
 
 impl<'a> Migration<'a> {
@@ -146,11 +134,10 @@ impl<'a> Migration<'a> {
             "SELECT EXISTS (SELECT convert_to({key}, 'UTF8') FROM {table}
                 EXCEPT SELECT key FROM consortium.backlog WHERE owner = $1 AND name = $2)"
         );
-        let names = [
-            (&self.old.owner as _, Type::TEXT),
-            (&self.old.table as _, Type::TEXT),
-        ];
-        Ok(client.query_typed_one(&ask, &names).await?.get(0))
+        Ok(client
+            .row(&ask, &[&self.old.owner, &self.old.table])
+            .await?
+            .get(0))
     }
 
     /// Alters the copy, after deleting its rows if `empties` is true, which it must be if the
@@ -166,9 +153,7 @@ impl<'a> Migration<'a> {
         }
         front.complete().await?;
 
-        let rows = client
-            .query_typed(COLUMN_NUMBERS, &[(&table, Type::TEXT)])
-            .await?;
+        let rows = client.rows(COLUMN_NUMBERS, &[&table]).await?;
         let numbers: BTreeMap<String, i16> =
             rows.iter().map(|row| (row.get(0), row.get(1))).collect();
 
@@ -254,17 +239,7 @@ impl<'a> Migration<'a> {
             views::restore(client, &views).await
         };
 
-        client.batch_execute("SAVEPOINT dropping").await?;
-        let is_dropped = match attempt.await {
-            Ok(()) => true,
-            Err(Trouble::Fault(_)) => false,
-            Err(halt @ Trouble::Halt(_)) => return Err(halt),
-        };
-        if !is_dropped {
-            client.batch_execute("ROLLBACK TO dropping").await?;
-        }
-        client.batch_execute("RELEASE dropping").await?;
-        Ok(is_dropped)
+        Ok(isolate(client, attempt).await?.is_ok())
     }
 
     /// Saves the values of a dropped column from the copy, and then the newer ones in the backlog.
@@ -279,15 +254,7 @@ impl<'a> Migration<'a> {
         let in_copy = format!("SELECT {key}, {value} FROM {table}");
         let in_backlog = "SELECT convert_from(key, 'UTF8'), value::jsonb ->> $5 \
             FROM consortium.backlog WHERE owner = $1 AND name = $2";
-        let height = self.height.cast_signed();
         let field = self.old.schema.field(column);
-        let values = [
-            (&self.old.owner as _, Type::TEXT),
-            (&self.old.table as _, Type::TEXT),
-            (&column.name as _, Type::TEXT),
-            (&height as _, Type::INT8),
-            (&field as _, Type::TEXT),
-        ];
 
         for rows in [&in_copy, in_backlog] {
             let insert = format!(
@@ -296,7 +263,14 @@ impl<'a> Migration<'a> {
                 WHERE value IS NOT NULL ON CONFLICT (owner, name, field, key)
                 DO UPDATE SET (column_name, height, value) = ($3, $4, excluded.value)"
             );
-            self.old.client.execute_typed(&insert, &values).await?;
+            let values: Values<'_> = &[
+                &self.old.owner,
+                &self.old.table,
+                &column.name,
+                &self.height,
+                &field,
+            ];
+            self.old.client.run(&insert, values).await?;
         }
         Ok(())
     }
@@ -325,9 +299,7 @@ impl<'a> Migration<'a> {
             return self.alter(vec![format!("DROP {}", quoted(SERIAL))]).await;
         }
 
-        let keys = client
-            .query_typed(PRIMARY_KEY, &[(&table, Type::TEXT)])
-            .await?;
+        let keys = client.rows(PRIMARY_KEY, &[&table]).await?;
         let drop_constraint =
             |row: &tokio_postgres::Row| format!("DROP CONSTRAINT {}", quoted(row.get(0)));
         self.alter(keys.iter().map(drop_constraint).collect())
@@ -366,11 +338,10 @@ impl<'a> Migration<'a> {
                     SELECT b.key FROM consortium.backlog b WHERE b.owner = $1 AND b.name = $2)",
                 cleared.join(", ")
             );
-            let names = [
-                (&self.new.owner as _, Type::TEXT),
-                (&self.new.table as _, Type::TEXT),
-            ];
-            self.new.client.execute_typed(&clear, &names).await?;
+            self.new
+                .client
+                .run(&clear, &[&self.new.owner, &self.new.table])
+                .await?;
         }
 
         self.alter(actions).await

@@ -21,19 +21,17 @@ use bytes::Bytes;
 use consortium_api::Event;
 use consortium_confidential::PRIVATE;
 use consortium_records::{LIMIT_MAX, Query, Range, Transaction};
-use consortium_tables::{
-    Part, Position, SealedPart, Stamp, Unopened, audience_of, space_of, split_owner,
-};
+use consortium_tables::{Part, Position, SealedPart, Unopened, audience_of, space_of, split_owner};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::super::Halt;
-use super::super::compare::{State, describe_unopened};
-use super::super::halt::plain;
 use super::fault::Fault;
+use super::reads::stamp_of;
 use super::retry::Retry;
 use super::writer::Writer;
 use super::{Plan, history, recent};
+use crate::Halt;
+use crate::compare::{State, describe_unopened};
 
 /// The maximum number of audiences of one member that are followed. Each has a database schema.
 const AUDIENCES_MAX: usize = 64;
@@ -97,21 +95,14 @@ pub(super) async fn announce(plan: &Plan<'_>) -> ! {
 
 /// Returns whether our key is a reader of the audience `owner` in `state`.
 async fn is_reader(plan: &Plan<'_>, owner: &str, state: State) -> Result<bool, Halt> {
-    let Some(keyring) = &plan.ledger.keyring else {
+    let Some(reader) = plan.reader() else {
         return Ok(false);
     };
 
     let prefix = Bytes::from(space_of(owner));
-    let query = Query::Confidential {
-        key: prefix.clone(),
-        reader: None,
-        from: 1,
-        limit: 1,
-    };
-    let space = plan.ledger.page(&query, state).await?.answer.confidential;
-
+    let space = plan.confidential_space(prefix.clone(), state).await?;
     let space = space.filter(|space| space.prefix == prefix && !space.is_removed);
-    Ok(space.is_some_and(|space| space.readers.contains_key(&keyring.client().public())))
+    Ok(space.is_some_and(|space| space.readers.contains_key(&reader)))
 }
 
 /// Returns the audiences that our key can read and that are neither excluded nor `is_known`, and
@@ -159,10 +150,10 @@ impl Writer<'_> {
         let member = split_owner(owner).map(|(member, _)| member);
         let others = self.sources.keys().filter_map(|other| split_owner(other));
         if others.filter(|(other, _)| Some(*other) == member).count() >= AUDIENCES_MAX {
-            return self.plan.report.note(&plain(&format!(
+            return self.plan.note(&format!(
                 "ignores further audiences of {}, who has more than {AUDIENCES_MAX} for this key",
                 member.unwrap_or_default()
-            )));
+            ));
         }
 
         self.source(owner).subscription = Some(Subscription {
@@ -233,8 +224,7 @@ impl Writer<'_> {
             // The reload that follows will read the rest anyway.
             let on_unopened = |why: &Unopened| {
                 let why = describe_unopened(why, &event.client, event.signer.as_deref());
-                plan.report
-                    .note(&plain(&format!("in the tables of {owner}, {why}")));
+                plan.note(&format!("in the tables of {owner}, {why}"));
                 ControlFlow::Break(())
             };
 
@@ -350,11 +340,7 @@ impl Writer<'_> {
 
         ledger.expire_spaces();
         let sequence = page.sequence;
-        let at = Stamp {
-            height: page.height.0,
-            time_us: page.time_us,
-            signer: String::new(),
-        };
+        let at = stamp_of(&page);
 
         // A table that the space no longer has keeps its copy, with the operator's views and
         // indexes, because `share` removes all tables for a moment when it copies them again.

@@ -5,10 +5,10 @@
 //! copy and the ledger have rows. No content of a row can make a write to the backlog fail.
 
 use consortium_tables::TABLES_EVER_MAX;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::rows::{BATCH_BYTES_MAX, NetChange, Rows};
+use crate::statements::{Statements, Values};
 
 /// The maximum number of rows that are taken at once.
 const TAKEN_ROWS_MAX: usize = 5000;
@@ -38,14 +38,14 @@ pub(super) async fn tables(client: &Client, owner: &str) -> Result<Vec<String>, 
     let select = format!(
         "SELECT DISTINCT name FROM consortium.backlog WHERE owner = $1 LIMIT {TABLES_EVER_MAX} + 1"
     );
-    let rows = client.query_typed(&select, &[(&owner, Type::TEXT)]).await?;
+    let rows = client.rows(&select, &[&owner]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
 /// Deletes the backlogs of all tables of `owner`.
 pub(super) async fn clear_all(client: &Client, owner: &str) -> Result<u64, Error> {
     let delete = "DELETE FROM consortium.backlog WHERE owner = $1";
-    client.execute_typed(delete, &[(&owner, Type::TEXT)]).await
+    client.run(delete, &[&owner]).await
 }
 
 impl<'a> Backlog<'a> {
@@ -53,33 +53,23 @@ impl<'a> Backlog<'a> {
         let keys: Vec<&[u8]> = rows.keys().map(String::as_bytes).collect();
         let existed: Vec<bool> = rows.values().map(|change| change.existed).collect();
         let values: Vec<Option<&str>> = rows.values().map(|change| change.row.as_deref()).collect();
-        let parameters = [
-            (&self.owner as _, Type::TEXT),
-            (&self.table as _, Type::TEXT),
-            (&keys as _, Type::BYTEA_ARRAY),
-            (&existed as _, Type::BOOL_ARRAY),
-            (&values as _, Type::TEXT_ARRAY),
-        ];
+        let parameters: Values<'_> = &[&self.owner, &self.table, &keys, &existed, &values];
 
         let add = "INSERT INTO consortium.backlog SELECT $1, $2, * FROM unnest($3, $4, $5)
             ON CONFLICT (owner, name, key) DO UPDATE SET value = excluded.value";
-        self.client.execute_typed(add, &parameters).await?;
+        self.client.run(add, parameters).await?;
 
         if values.contains(&None) {
             let cancel = "DELETE FROM consortium.backlog WHERE owner = $1 AND name = $2 \
                           AND key = ANY ($3) AND NOT existed AND value IS NULL";
-            self.client.execute_typed(cancel, &parameters[..3]).await?;
+            self.client.run(cancel, &parameters[..3]).await?;
         }
         Ok(())
     }
 
     pub(super) async fn clear(&self) -> Result<u64, Error> {
         let delete = "DELETE FROM consortium.backlog WHERE owner = $1 AND name = $2";
-        let names = [
-            (&self.owner as _, Type::TEXT),
-            (&self.table as _, Type::TEXT),
-        ];
-        self.client.execute_typed(delete, &names).await
+        self.client.run(delete, &[&self.owner, &self.table]).await
     }
 
     /// Adjusts the entries after all rows of the copy have been deleted.
@@ -88,11 +78,7 @@ impl<'a> Backlog<'a> {
                 DELETE FROM consortium.backlog WHERE owner = $1 AND name = $2 AND value IS NULL)
             UPDATE consortium.backlog SET existed = false
             WHERE owner = $1 AND name = $2 AND existed AND value IS NOT NULL";
-        let names = [
-            (&self.owner as _, Type::TEXT),
-            (&self.table as _, Type::TEXT),
-        ];
-        self.client.execute_typed(adjust, &names).await
+        self.client.run(adjust, &[&self.owner, &self.table]).await
     }
 
     pub(super) fn read(self, splits_updates: bool) -> Reader<'a> {
@@ -129,19 +115,19 @@ impl Reader<'_> {
                     ORDER BY key LIMIT {TAKEN_ROWS_MAX}) first) summed
             WHERE bytes_before < {BATCH_BYTES_MAX}"
         );
-        let values = [
-            (&self.backlog.owner as _, Type::TEXT),
-            (&self.backlog.table as _, Type::TEXT),
-            (&self.from as _, Type::BYTEA),
-            (&self.reads_deletions as _, Type::BOOL),
-            (&self.splits_updates as _, Type::BOOL),
-        ];
 
         // The statistics of this table are rarely current. Without this setting, the planner may
         // sort the whole backlog again for each batch.
         let client = self.backlog.client;
         client.batch_execute("SET LOCAL enable_sort = off").await?;
-        let found = client.query_typed(&select, &values).await?;
+        let values: Values<'_> = &[
+            &self.backlog.owner,
+            &self.backlog.table,
+            &self.from,
+            &self.reads_deletions,
+            &self.splits_updates,
+        ];
+        let found = client.rows(&select, values).await?;
         client.batch_execute("RESET enable_sort").await?;
 
         let entry = |row: &tokio_postgres::Row| {

@@ -3,12 +3,12 @@
 //! rows of several ledger operations.
 
 use consortium_tables::{Change, LargeRow, Piece, ROW_BYTES_MAX, Stamp};
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, Row};
 
-use super::super::Halt;
 use super::fault::{FILL_AGAIN, Trouble};
 use super::migrate;
+use crate::Halt;
+use crate::statements::Statements;
 
 /// The first byte of a part in which each change is a JSON [`Header`] followed by its row, so that
 /// the row need not be escaped.
@@ -36,37 +36,31 @@ pub(super) struct Buffer<'a> {
 impl Buffer<'_> {
     pub(super) async fn add_part(&self, number: i64, changes: &[Change]) -> Result<u64, Error> {
         let changes = encode(changes);
-        let values = [
-            (&self.owner as _, Type::TEXT),
-            (&number as _, Type::INT8),
-            (&changes as _, Type::BYTEA),
-        ];
         let insert = "INSERT INTO consortium.parts VALUES ($1, $2, $3)";
-        self.client.execute_typed(insert, &values).await
+        self.client
+            .run(insert, &[&self.owner, &number, &changes])
+            .await
     }
 
     pub(super) async fn part(&self, number: i64) -> Result<StoredPart, Trouble> {
         let select = "SELECT changes FROM consortium.parts WHERE owner = $1 AND number = $2";
-        let values = [(&self.owner as _, Type::TEXT), (&number as _, Type::INT8)];
-        let part = self.client.query_typed_opt(select, &values).await?;
+        let part = self
+            .client
+            .optional_row(select, &[&self.owner, &number])
+            .await?;
         part.map(StoredPart).ok_or_else(lost_part)
     }
 
     /// Stores a piece. `share` may write it a second time after a crash.
     pub(super) async fn add_piece(&self, piece: &Piece) -> Result<u64, Error> {
-        let id = piece.id.cast_signed();
         let index = i64::from(piece.index);
         let bytes = &piece.bytes[..];
-        let values = [
-            (&self.owner as _, Type::TEXT),
-            (&id as _, Type::INT8),
-            (&index as _, Type::INT8),
-            (&bytes as _, Type::BYTEA),
-        ];
 
         let insert = "INSERT INTO consortium.pieces VALUES ($1, $2, $3, $4)
             ON CONFLICT (owner, id, index) DO UPDATE SET bytes = excluded.bytes";
-        self.client.execute_typed(insert, &values).await
+        self.client
+            .run(insert, &[&self.owner, &piece.id, &index, &bytes])
+            .await
     }
 
     /// Returns the pieces of a row in order, or none if they are too large. They are deleted, so
@@ -79,23 +73,19 @@ impl Buffer<'_> {
             SELECT bytes FROM used
             WHERE (SELECT sum(octet_length(bytes)) FROM used) <= {ROW_BYTES_MAX} ORDER BY index"
         );
-        let id = head.id.cast_signed();
         let count = i64::from(head.pieces);
-        let values = [
-            (&self.owner as _, Type::TEXT),
-            (&id as _, Type::INT8),
-            (&count as _, Type::INT8),
-        ];
 
-        let rows = self.client.query_typed(&take, &values).await?;
+        let rows = self
+            .client
+            .rows(&take, &[&self.owner, &head.id, &count])
+            .await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
     pub(super) async fn clear(&self) -> Result<u64, Error> {
         let delete = "WITH pieces AS (DELETE FROM consortium.pieces WHERE owner = $1) \
                       DELETE FROM consortium.parts WHERE owner = $1";
-        let owner = [(&self.owner as _, Type::TEXT)];
-        self.client.execute_typed(delete, &owner).await
+        self.client.run(delete, &[&self.owner]).await
     }
 }
 

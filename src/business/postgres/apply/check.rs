@@ -15,10 +15,6 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::super::Halt;
-use super::super::compare::State;
-use super::super::connect::{Access, quoted, session};
-use super::super::halt::plain;
 use super::copy::TableCopy;
 use super::fault::FILL_AGAIN;
 use super::snapshot::{self, Lock, Snapshot};
@@ -26,6 +22,10 @@ use super::state::{self, SourceState, Stored};
 use super::table::Condition;
 use super::watch::{audience_positions, positions};
 use super::{Plan, audience, migrate, recent, sql, strays};
+use crate::Halt;
+use crate::compare::State;
+use crate::connect::{Access, quoted, session};
+use crate::halt::plain;
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -347,7 +347,7 @@ async fn aligned(plan: &mut Plan<'_>, client: &Client) -> Result<Aligned, Halt> 
         migrate::require_done(client).await?;
         client.batch_execute(snapshot::BEGIN).await?;
         if let Some(stored) = state::load(client).await? {
-            if stored.chain != plan.ledger.rules.chain().to_string() {
+            if stored.chain != plan.chain() {
                 return Err(Halt::stop(
                     "the copies in this database belong to another ledger",
                     "check that --dir refers to the right ledger",
@@ -414,9 +414,7 @@ async fn is_at_end_of_block(
     owner: &str,
     source: &SourceState,
 ) -> Result<bool, Halt> {
-    let key = Place::Position.key(owner);
-    let json = plan.ledger.get(key, State::At(source.height)).await?;
-    let position = json.and_then(|json| serde_json::from_slice::<Position>(&json).ok());
+    let position = plan.position(owner, State::At(source.height)).await?;
     Ok(position.as_ref() == Some(&source.position))
 }
 

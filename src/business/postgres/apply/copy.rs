@@ -7,8 +7,8 @@ use consortium_tables::{Column, NAME_BYTES_MAX, Schema};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
 
-use super::super::connect::quoted;
 use super::front::Front;
+use crate::connect::quoted;
 
 /// The column that contains the ledger's key in a copy without a key.
 pub(super) const SERIAL: &str = "consortium/key";

@@ -7,10 +7,11 @@
 use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
-use tokio_postgres::error::DbError;
+use tokio_postgres::Client;
+use tokio_postgres::error::{DbError, SqlState};
 
-use super::super::Halt;
-use super::super::halt::plain;
+use crate::Halt;
+use crate::halt::plain;
 
 /// The advice for a copy that differs from the ledger.
 pub(super) const FILL_AGAIN: &str = "add --again to reload the copies from the certified state";
@@ -195,6 +196,42 @@ impl From<Halt> for Trouble {
     fn from(halt: Halt) -> Self {
         Self::Halt(halt)
     }
+}
+
+/// Runs `work` in a savepoint. If it has a fault, undoes it and returns that fault.
+pub(super) async fn isolate<T>(
+    client: &Client,
+    work: impl Future<Output = Result<T, Trouble>>,
+) -> Result<Result<T, Fault>, Halt> {
+    client.batch_execute("SAVEPOINT isolated").await?;
+    let (end, result) = match Box::pin(work).await {
+        Ok(done) => ("RELEASE isolated", Ok(done)),
+        Err(Trouble::Fault(fault)) => ("ROLLBACK TO isolated; RELEASE isolated", Err(fault)),
+        Err(Trouble::Halt(halt)) => return Err(halt),
+    };
+    client.batch_execute(end).await?;
+    Ok(result)
+}
+
+/// Runs `statement`, and returns `false` if the database refuses it with an SQLSTATE that starts
+/// with `refusal`. The transaction then continues.
+pub(super) async fn try_to(
+    client: &Client,
+    statement: &str,
+    refusal: &str,
+) -> Result<bool, tokio_postgres::Error> {
+    let attempt = format!("SAVEPOINT tried; {statement}; RELEASE tried");
+    let Err(error) = client.batch_execute(&attempt).await else {
+        return Ok(true);
+    };
+    let code = error.code().map_or("", SqlState::code);
+    if !code.starts_with(refusal) {
+        return Err(error);
+    }
+    client
+        .batch_execute("ROLLBACK TO tried; RELEASE tried")
+        .await?;
+    Ok(false)
 }
 
 pub(super) fn is_conflict(error: &DbError) -> bool {

@@ -13,11 +13,12 @@ use consortium_records::unstable::{TOTALS, is_total_key};
 use consortium_records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
 use consortium_tables::{Part, Place, Position, Stamp, owner_of, space_of};
 
-use super::super::Halt;
+use super::reads::stamp_of;
 use super::strays::Tables;
 use super::watch::positions;
 use super::writer::Writer;
 use super::{Plan, history, recent};
+use crate::Halt;
 
 /// The member whose entries are currently being read.
 struct Filled {
@@ -38,11 +39,7 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
     let all = Query::List(Range::of(TABLES), None).limited(LIMIT_MAX);
     let mut page = recent::page(plan, &all, writer.next, plan.is_again.get()).await?;
     let sequence = page.sequence;
-    let at = Stamp {
-        height: page.height.0,
-        time_us: page.time_us,
-        signer: String::new(),
-    };
+    let at = stamp_of(&page);
 
     history::set_aside_lost(writer.begun().await?, plan).await?;
 

@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 
 use postgres_protocol::escape::escape_literal;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::copy::{SERIAL, rows_table};
 use crate::connect::{qualified, quoted};
+use crate::statements::Statements;
 
 /// Describes the table `$1` without the column `$3`, and its front `$2`.
 const SHAPE: &str = "
@@ -74,12 +74,7 @@ impl Front<'_> {
     pub(super) async fn shape(self) -> Result<Shape, Error> {
         let table = self.table();
         let view = self.view();
-        let values = [
-            (&table as _, Type::TEXT),
-            (&view as _, Type::TEXT),
-            (&SERIAL as _, Type::TEXT),
-        ];
-        let found = self.client.query_typed_one(SHAPE, &values).await?;
+        let found = self.client.row(SHAPE, &[&table, &view, &SERIAL]).await?;
 
         let columns: Vec<String> = found.get(0);
         Ok(Shape {
@@ -95,7 +90,7 @@ impl Front<'_> {
     pub(super) async fn lock(self) -> Result<(), Error> {
         let view = self.view();
         let ask = "SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind = 'v'";
-        let found = self.client.execute_typed(ask, &[(&view, Type::TEXT)]).await;
+        let found = self.client.run(ask, &[&view]).await;
         if found? > 0 {
             self.client.batch_execute(&format!("LOCK {view}")).await?;
         }
@@ -135,8 +130,7 @@ impl Front<'_> {
         self.client.batch_execute(&define).await?;
 
         let table = self.table();
-        let names = [(&table as _, Type::TEXT), (&view as _, Type::TEXT)];
-        let comments = self.client.query_typed_one(COMMENTS, &names).await?;
+        let comments = self.client.row(COMMENTS, &[&table, &view]).await?;
         self.client.batch_execute(comments.get(0)).await
     }
 

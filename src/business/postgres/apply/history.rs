@@ -4,10 +4,10 @@
 //! leaves no gap.
 
 use consortium_tables::{Change, Stamp};
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::Plan;
+use crate::statements::{Statements, Values};
 
 /// An SQL prefix that converts a number of microseconds since the Unix epoch into a timestamp. The
 /// number is appended to it.
@@ -53,10 +53,8 @@ pub(super) async fn set_aside_lost(client: &Client, plan: &Plan<'_>) -> Result<u
         INSERT INTO consortium.lost_history
         SELECT owner, name, key, version, height, time, signer, value FROM lost"
     );
-    let chain = plan.ledger.rules.chain().to_string();
-    client
-        .execute_typed(&statement, &[(&chain, Type::TEXT)])
-        .await
+    let chain = plan.chain();
+    client.run(&statement, &[&chain]).await
 }
 
 /// Inserts `changes`, whose rows must have been sanitized. Those without a stamp of their own
@@ -93,17 +91,10 @@ pub(super) async fn record(
         FROM unnest($2, $3, $4, $5, $6, $7, $8) u(name, key, version, height, us, signer, value)
         ON CONFLICT DO NOTHING"
     );
-    let values = [
-        (&owner as _, Type::TEXT),
-        (&tables as _, Type::TEXT_ARRAY),
-        (&keys as _, Type::TEXT_ARRAY),
-        (&versions as _, Type::INT8_ARRAY),
-        (&heights as _, Type::INT8_ARRAY),
-        (&times as _, Type::INT8_ARRAY),
-        (&signers as _, Type::TEXT_ARRAY),
-        (&rows as _, Type::TEXT_ARRAY),
+    let values: Values<'_> = &[
+        &owner, &tables, &keys, &versions, &heights, &times, &signers, &rows,
     ];
-    client.execute_typed(&insert, &values).await
+    client.run(&insert, values).await
 }
 
 /// After a table has been reloaded from a certified state, records a deletion for each row that has
@@ -127,15 +118,9 @@ pub(super) async fn record_disappeared(
             WHERE present.key = convert_to(newest.key, 'UTF8'))"
     );
 
-    let height = at.height.cast_signed();
-    let time_us = at.time_us.cast_signed();
-    let values = [
-        (&owner as _, Type::TEXT),
-        (&table as _, Type::TEXT),
-        (&height as _, Type::INT8),
-        (&time_us as _, Type::INT8),
-    ];
-    client.execute_typed(&insert, &values).await
+    client
+        .run(&insert, &[&owner, &table, &at.height, &at.time_us])
+        .await
 }
 
 /// Records that versions are missing from the history of the tables of `owner`. The gap reaches
@@ -155,12 +140,7 @@ pub(super) async fn record_gap(
         FROM consortium.history WHERE owner = $3 ON CONFLICT DO NOTHING"
     );
 
-    let height = at.height.cast_signed();
-    let time_us = at.time_us.cast_signed();
-    let values = [
-        (&height as _, Type::INT8),
-        (&time_us as _, Type::INT8),
-        (&owner as _, Type::TEXT),
-    ];
-    client.execute_typed(&insert, &values).await
+    client
+        .run(&insert, &[&at.height, &at.time_us, &owner])
+        .await
 }

@@ -30,6 +30,7 @@ mod migrate;
 mod namespace;
 mod owner;
 mod prepared;
+mod reads;
 mod recent;
 mod removed;
 mod restored;
@@ -100,6 +101,11 @@ pub struct Plan<'a> {
 }
 
 impl Plan<'_> {
+    /// Prints a note, which may contain names that other members have chosen.
+    fn note(&self, text: &str) {
+        self.report.note(&plain(text));
+    }
+
     /// Returns whether `--except` names `owner`, or the member of the audience `owner`.
     fn is_excepted(&self, owner: &str) -> bool {
         let member = split_owner(owner).map(|(member, _)| member);
@@ -168,10 +174,10 @@ async fn keep_up(
         let mut all = EventFilter::default();
         all.has_hex_operations = true;
         let ledger = &plan.ledger;
-        let keyring = ledger.keyring.as_ref();
-        let reader = keyring.map(|keyring| keyring.client().public());
         let from = writer.first_needed();
-        let events = ledger.members.events_for(reader, from, &ledger.rules);
+        let events = ledger
+            .members
+            .events_for(plan.reader(), from, &ledger.rules);
         let mut events = events.only(all);
 
         let Err(error) = follow(&mut events, writer).await?;

@@ -6,13 +6,12 @@
 
 use consortium_tables::{NAME_BYTES_MAX, schema_name};
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
-use super::super::connect::quoted;
-use super::super::halt::plain;
 use super::Plan;
 use super::fault::Trouble;
 use super::state::SourceState;
+use crate::connect::quoted;
+use crate::statements::Statements;
 
 /// Returns whether `$1` is the name of a schema, the name of a role, and an element of a configured
 /// search path.
@@ -38,7 +37,7 @@ struct Uses {
 }
 
 async fn uses(client: &Client, name: &str) -> Result<Uses, Trouble> {
-    let row = client.query_typed_one(USES, &[(&name, Type::TEXT)]).await?;
+    let row = client.row(USES, &[&name]).await?;
     Ok(Uses {
         is_schema: row.get(0),
         is_role: row.get(1),
@@ -117,10 +116,10 @@ pub(super) async fn review(
     let old_uses = uses(client, old).await?;
     let Some(new) = plan.schemas.get(owner) else {
         if old_uses.is_role && !source.is_namespace_chosen {
-            plan.report.note(&plain(&format!(
+            plan.note(&format!(
                 "the tables of {owner} can hide local tables from the role {old}, because their \
                  schema has the same name. Rename it with --schema {owner}=NAME"
-            )));
+            ));
         }
         return Ok(());
     };

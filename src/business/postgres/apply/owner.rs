@@ -18,24 +18,24 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use consortium_tables::{Change, LargeRow, Place, Position, Schema, Stamp, TABLES_EVER_MAX};
+use consortium_tables::{Change, LargeRow, Place, Schema, Stamp, TABLES_EVER_MAX};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use super::super::Halt;
-use super::super::compare::State;
-use super::super::halt::plain;
 use super::alter::{self, Found, Migration};
 use super::backlog::{self, Backlog};
 use super::buffer::{Buffer, decode_all};
 use super::copy::TableCopy;
-use super::fault::{ASK_OWNER, Fault, Trouble};
+use super::fault::{ASK_OWNER, Fault, Trouble, isolate};
 use super::inspection::{Inspection, inspect};
 use super::prepared::{Preparation, Prepared, Schemas};
 use super::rows::{self, BATCH_BYTES_MAX, NetChange, Rows};
 use super::state::{SourceState, Waiting};
 use super::table::{Table, without_schema};
 use super::{Plan, fields, history, namespace};
+use crate::Halt;
+use crate::compare::State;
+use crate::statements::Statements;
 
 /// Progress is shown for transactions with at least this many rows.
 const SHOWN_ROWS: u64 = 50_000;
@@ -102,7 +102,7 @@ impl<'a> Owner<'a> {
 
         if let Some(fault) = self.source.fault.take() {
             let ask = "SELECT current_setting('server_version_num')::int4 / 10000";
-            let ours: i32 = self.client.query_typed_one(ask, &[]).await?.get(0);
+            let ours: i32 = self.client.row(ask, &[]).await?.get(0);
             let owners = self.source.newest().position.postgres;
             self.source.fault = Some(fault.with_versions(owners, ours.unsigned_abs()));
             self.source.is_deferred = true;
@@ -130,20 +130,13 @@ impl<'a> Owner<'a> {
         }
         let namespace = self.source.namespace.clone();
 
-        self.client.batch_execute("SAVEPOINT attempt").await?;
-        let applied = self.apply(transaction, &held).await;
+        let applied = isolate(self.client, self.apply(transaction, &held)).await;
         self.plan.report.end();
         self.source.retry.on_attempt(start, Instant::now());
-        match applied {
-            Ok(()) => self.client.batch_execute("RELEASE attempt").await?,
-            Err(Trouble::Halt(halt)) => return Err(halt),
-            Err(Trouble::Fault(fault)) => {
-                let undo = "ROLLBACK TO attempt; RELEASE attempt";
-                self.client.batch_execute(undo).await?;
-                self.source.tables.extend(before);
-                self.source.namespace = namespace;
-                return Ok(Some(fault));
-            }
+        if let Err(fault) = applied? {
+            self.source.tables.extend(before);
+            self.source.namespace = namespace;
+            return Ok(Some(fault));
         }
 
         for (name, table) in before {
@@ -158,7 +151,7 @@ impl<'a> Owner<'a> {
         }
 
         for note in &self.notes {
-            self.plan.report.note(&plain(note));
+            self.plan.note(note);
         }
         Ok(None)
     }
@@ -373,9 +366,7 @@ impl<'a> Owner<'a> {
 
         let newest = self.source.newest();
         let state = State::At(newest.height);
-        let position = ledger.get(Place::Position.key(owner), state).await;
-        let position = position.map_err(of_ledger)?;
-        let position = position.and_then(|json| serde_json::from_slice::<Position>(&json).ok());
+        let position = self.plan.position(owner, state).await.map_err(of_ledger)?;
         if position.unwrap_or_default() != newest.position {
             return Err(unavailable("the block contains further changes"));
         }

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use consortium_tables::{Change, Schema};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::super::Halt;
 use super::buffer::{StoredPart, decode_all};
 use super::fault::Trouble;
 use super::fields;
 use super::inspection::{Inspection, inspect};
 use super::rows::{self, BATCH_BYTES_MAX, Rows};
+use crate::Halt;
 
 /// The definitions of one member's copies, by table.
 pub(super) type Schemas = Arc<BTreeMap<String, Schema>>;

@@ -12,9 +12,9 @@ use consortium_client::Page;
 use consortium_records::Query;
 use tokio::time::{Instant, sleep};
 
-use super::super::Halt;
-use super::super::compare::State;
 use super::Plan;
+use crate::Halt;
+use crate::compare::State;
 
 /// The interval between retries of a query whose response came from an outdated ledger state.
 /// Retries stop after `CAUGHT_UP_WITHIN`. They help because a member sends events slightly before

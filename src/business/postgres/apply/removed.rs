@@ -16,6 +16,7 @@ use consortium_records::{Query, Range, TABLES};
 use consortium_tables::{Part, Stamp, space_of, split_owner};
 
 use super::Plan;
+use super::reads::stamp_of;
 use super::table::{Condition, Definition, Table};
 use super::writer::Writer;
 use crate::Halt;
@@ -39,11 +40,7 @@ impl Removed {
         let state = State::Since(page.height.0);
         let mut removed = Self {
             owners: Vec::new(),
-            at: Stamp {
-                height: page.height.0,
-                time_us: page.time_us,
-                signer: String::new(),
-            },
+            at: stamp_of(&page),
             events_count: 0,
         };
 
@@ -62,8 +59,7 @@ impl Removed {
             let prefix = space_of(&owner);
             if split_owner(&owner).is_some() {
                 // An audience that cannot be read must not make all other copies look old.
-                let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
-                let Ok(page) = ledger.page(&query, state).await else {
+                let Ok(page) = plan.first_space(&prefix, state).await else {
                     continue;
                 };
                 removed.events_count = removed.events_count.max(page.sequence);

@@ -10,6 +10,7 @@ use tokio_postgres::Client;
 
 use crate::Halt;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// How often an idle writer looks at the stored position.
 const POLL: Duration = Duration::from_secs(2);
@@ -22,7 +23,7 @@ pub(super) struct Version(pub(super) Option<String>);
 impl Version {
     pub(super) async fn read(client: &Client) -> Result<Self, Halt> {
         let ask = "SELECT xmin::text FROM consortium.position";
-        let row = client.query_typed_opt(ask, &[]).await?;
+        let row = client.optional_row(ask, &[]).await?;
         Ok(Self(row.map(|row| row.get(0))))
     }
 
@@ -50,7 +51,7 @@ impl Version {
 pub(super) async fn require_access(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT nspowner::regrole::text, current_user::text FROM pg_namespace
         WHERE nspname = 'consortium' AND NOT has_schema_privilege(oid, 'USAGE')";
-    let Some(row) = client.query_typed_opt(ask, &[]).await? else {
+    let Some(row) = client.optional_row(ask, &[]).await? else {
         return Ok(());
     };
 
@@ -68,7 +69,7 @@ pub(super) async fn require_access(client: &Client) -> Result<(), Halt> {
 pub(super) async fn require_position(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT FROM consortium.sources
         WHERE NOT EXISTS (SELECT FROM consortium.position) LIMIT 1";
-    if client.execute_typed(ask, &[]).await? > 0 {
+    if client.run(ask, &[]).await? > 0 {
         return Err(incomplete("position"));
     }
     Ok(())

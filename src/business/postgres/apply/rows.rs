@@ -16,14 +16,14 @@ use consortium_tables::{Change, Column, split_key};
 use futures_util::SinkExt;
 use postgres_protocol::escape::escape_literal;
 use serde_json::{Value, json};
-use tokio_postgres::types::Type;
 
-use super::super::Halt;
-use super::super::connect::quoted;
 use super::copy::{SERIAL, TableCopy, exact_cast};
 use super::fault::{FILL_AGAIN, Trouble};
 use super::inspection::Inspection;
 use super::skipped;
+use crate::Halt;
+use crate::connect::quoted;
+use crate::statements::Statements;
 
 /// The number of bytes of rows that are gathered before they are written.
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -187,11 +187,10 @@ impl TableCopy<'_> {
 
     /// Returns the number of inserted rows.
     async fn insert(&self, statement: &str, rows: &Parameters<'_>) -> Result<u64, Trouble> {
-        let values = [
-            (&rows.rows as _, Type::TEXT_ARRAY),
-            (&rows.keys as _, Type::TEXT_ARRAY),
-        ];
-        Ok(self.client.execute_typed(statement, &values).await?)
+        Ok(self
+            .client
+            .run(statement, &[&rows.rows, &rows.keys])
+            .await?)
     }
 
     /// Returns whether `COPY` can take the place of the statement `insert`.
@@ -206,8 +205,7 @@ impl TableCopy<'_> {
         let ask = "SELECT NOT (relrowsecurity OR relhasrules) FROM pg_class \
                    WHERE oid = $1::regclass";
         let table = self.storage();
-        let values = [(&table as _, Type::TEXT)];
-        Ok(self.client.query_typed_one(ask, &values).await?.get(0))
+        Ok(self.client.row(ask, &[&table]).await?.get(0))
     }
 
     /// Runs an update or a deletion, which must find a row for each of its parameters.
@@ -220,12 +218,11 @@ impl TableCopy<'_> {
             "WITH met AS ({statement} RETURNING u.n) SELECT $2[min(n)] FROM ( \
              SELECT generate_series(1, cardinality($2)) EXCEPT SELECT n FROM met) missed(n)"
         );
-        let values = [
-            (&rows.rows as _, Type::TEXT_ARRAY),
-            (&rows.keys as _, Type::TEXT_ARRAY),
-        ];
 
-        let missed = self.client.query_typed_one(&first_missed, &values).await?;
+        let missed = self
+            .client
+            .row(&first_missed, &[&rows.rows, &rows.keys])
+            .await?;
         let Some(key) = missed.get::<_, Option<&str>>(0) else {
             return Ok(());
         };

@@ -5,10 +5,10 @@
 
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
-use tokio_postgres::types::{ToSql, Type};
 
 use super::fault::Trouble;
 use super::sql::COLUMNS_TRIGGER;
+use crate::statements::{Statements, Values};
 
 /// Returns a query for the names of the application's triggers that run before each row of `table`,
 /// or null.
@@ -23,7 +23,7 @@ pub(super) fn triggers_of(table: &str) -> String {
 
 /// Fails if `table` has a trigger that can explain why a statement has missed a row.
 pub(super) async fn blame_triggers(client: &Client, table: &str) -> Result<(), Trouble> {
-    let found = client.query_typed_one(&triggers_of(table), &[]).await?;
+    let found = client.row(&triggers_of(table), &[]).await?;
     let Some(names) = found.get::<_, Option<&str>>(0) else {
         return Ok(());
     };
@@ -40,12 +40,12 @@ pub(super) async fn require_none(
     client: &Client,
     table: &str,
     condition: &str,
-    values: &[(&(dyn ToSql + Sync), Type)],
+    values: Values<'_>,
 ) -> Result<(), Trouble> {
     let triggers = triggers_of(table);
     let ask =
         format!("SELECT FROM {table} WHERE ({triggers}) IS NOT NULL AND ({condition}) LIMIT 1");
-    if client.execute_typed(&ask, values).await? > 0 {
+    if client.run(&ask, values).await? > 0 {
         blame_triggers(client, table).await?;
     }
     Ok(())

@@ -11,8 +11,9 @@
 use std::cell::Cell;
 
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
+
+use crate::statements::Statements;
 
 /// Rolling back to the savepoint releases all locks, but keeps the snapshot.
 pub(super) const BEGIN: &str =
@@ -88,8 +89,7 @@ impl<'a> Snapshot<'a> {
             Err(error) => return Err(error),
         };
 
-        let name = [(&table as _, Type::TEXT)];
-        let in_snapshot = self.client.query_typed(COLUMNS, &name).await?;
+        let in_snapshot = self.client.rows(COLUMNS, &[&table]).await?;
         let Some(first) = in_snapshot.first() else {
             return Ok(Lock::Missing);
         };

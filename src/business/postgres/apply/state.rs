@@ -10,10 +10,7 @@ use consortium_tables::{Position, TABLES_EVER_MAX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
-use super::super::Halt;
-use super::super::halt::plain;
 use super::audience::Subscription;
 use super::fault::Fault;
 use super::history::{Restore, TIME};
@@ -21,6 +18,9 @@ use super::restored::Version;
 use super::retry::Retry;
 use super::table::{Definition, Table};
 use super::{Plan, migrate};
+use crate::Halt;
+use crate::halt::plain;
+use crate::statements::{Statements, Values};
 
 /// The stored position and options of `apply`.
 pub(super) struct Stored {
@@ -195,19 +195,18 @@ impl SourceState {
                 = ($2, $3, $4, $5, to_timestamp($6), $7)";
         let heard_at = self.heard_at_us.map(|time_us| time_us as f64 / 1e6);
         let state = serde_json::to_string(self).expect("a source must serialise to JSON");
-        let height = self.height.cast_signed();
         let paused = self.pause().map(Fault::to_string);
         let is_behind = self.is_behind();
-        let values = [
-            (&owner as _, Type::TEXT),
-            (&state as _, Type::TEXT),
-            (&self.namespace as _, Type::TEXT),
-            (&height as _, Type::INT8),
-            (&paused as _, Type::TEXT),
-            (&heard_at as _, Type::FLOAT8),
-            (&is_behind as _, Type::BOOL),
+        let values: Values<'_> = &[
+            &owner,
+            &state,
+            &self.namespace,
+            &self.height,
+            &paused,
+            &heard_at,
+            &is_behind,
         ];
-        client.execute_typed(save, &values).await?;
+        client.run(save, values).await?;
 
         for name in mem::take(&mut self.unsaved) {
             save_table(client, owner, &name, self.tables.get(&name)).await?;
@@ -224,8 +223,7 @@ async fn save_table(
 ) -> Result<u64, tokio_postgres::Error> {
     let Some(table) = table else {
         let delete = "DELETE FROM consortium.copies WHERE owner = $1 AND name = $2";
-        let names = [(&owner as _, Type::TEXT), (&name as _, Type::TEXT)];
-        return client.execute_typed(delete, &names).await;
+        return client.run(delete, &[&owner, &name]).await;
     };
 
     let mut fields = Map::new();
@@ -241,18 +239,11 @@ async fn save_table(
         .map(plain);
     let definitions = serde_json::to_string(table).expect("a table must serialise to JSON");
 
-    let values = [
-        (&owner as _, Type::TEXT),
-        (&name as _, Type::TEXT),
-        (&state as _, Type::TEXT),
-        (&detail as _, Type::TEXT),
-        (&fields as _, Type::TEXT),
-        (&definitions as _, Type::TEXT),
-    ];
     let save = "INSERT INTO consortium.copies VALUES ($1, $2, $3, $4, $5::jsonb, $6)
         ON CONFLICT (owner, name)
         DO UPDATE SET (state, detail, fields, definitions) = ($3, $4, $5::jsonb, $6)";
-    client.execute_typed(save, &values).await
+    let values: Values<'_> = &[&owner, &name, &state, &detail, &fields, &definitions];
+    client.run(save, values).await
 }
 
 /// Returns whether the schema `consortium` has the table `name`. Unlike `to_regclass`, the query
@@ -260,7 +251,7 @@ async fn save_table(
 pub(super) async fn has_table(client: &Client, name: &str) -> Result<bool, Halt> {
     let ask = "SELECT EXISTS (SELECT FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace \
         WHERE nspname = 'consortium' AND relname = $1)";
-    let found = client.query_typed_one(ask, &[(&name, Type::TEXT)]).await?;
+    let found = client.row(ask, &[&name]).await?;
     Ok(found.get(0))
 }
 
@@ -283,7 +274,7 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
 /// Loads the state, or returns `None` if nothing has been committed yet.
 pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
     let ask = "SELECT chain, next, has_history, excepted FROM consortium.position";
-    let Some(position) = client.query_typed_opt(ask, &[]).await? else {
+    let Some(position) = client.optional_row(ask, &[]).await? else {
         return Ok(None);
     };
 
@@ -295,13 +286,13 @@ pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
 
     let ask = "SELECT owner, state, schema_name FROM consortium.sources";
     let mut sources = BTreeMap::<String, SourceState>::new();
-    for row in client.query_typed(ask, &[]).await? {
+    for row in client.rows(ask, &[]).await? {
         let source = migrate::source(row.get(0), row.get(1), row.get(2));
         sources.insert(row.get(0), source.map_err(unreadable)?);
     }
 
     let ask = "SELECT owner, name, definitions FROM consortium.copies";
-    for row in client.query_typed(ask, &[]).await? {
+    for row in client.rows(ask, &[]).await? {
         let table = serde_json::from_str(row.get(2)).map_err(unreadable)?;
         let source = sources.entry(row.get(0)).or_default();
         source.tables.insert(row.get(1), table);
@@ -333,17 +324,16 @@ pub(super) async fn save_position(
         RETURNING xmin::text"
     );
     let restored_us = Restore::of(plan).map(|restore| restore.time_us.cast_signed());
-    let chain = plan.ledger.rules.chain().to_string();
-    let next = next.cast_signed();
+    let chain = plan.chain();
     let excepted: Vec<&String> = plan.excepted.iter().collect();
-    let values = [
-        (&chain as _, Type::TEXT),
-        (&next as _, Type::INT8),
-        (&plan.has_history as _, Type::BOOL),
-        (&excepted as _, Type::TEXT_ARRAY),
-        (&restored_us as _, Type::INT8),
-        (&confirmed_s as _, Type::FLOAT8),
+    let values: Values<'_> = &[
+        &chain,
+        &next,
+        &plan.has_history,
+        &excepted,
+        &restored_us,
+        &confirmed_s,
     ];
-    let saved = client.query_typed_one(&save, &values).await?;
+    let saved = client.row(&save, values).await?;
     Ok(Version(saved.get(0)))
 }

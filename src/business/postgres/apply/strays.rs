@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::copy::rows_table;
 use super::state::SourceState;
+use crate::statements::Statements;
 
 /// Lists the copies in the schema `$1`. They are recognized by the protective trigger that `apply`
 /// puts on each of them.
@@ -26,8 +26,7 @@ pub(super) async fn copies(
     client: &Client,
     source: &SourceState,
 ) -> Result<BTreeSet<String>, Error> {
-    let namespace = [(&source.namespace as _, Type::TEXT)];
-    let rows = client.query_typed(COPIES, &namespace).await?;
+    let rows = client.rows(COPIES, &[&source.namespace]).await?;
 
     // A long name has been shortened, and a table that the operator has renamed has no suffix.
     let known = source.tables.keys().map(|name| (rows_table(name), name));

@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::fault::Trouble;
 use super::front::Front;
+use crate::statements::{Statements, Values};
 
 /// Returns the statements that revoke all privileges on the view `$1`. A new view receives the
 /// creator's default privileges, which the old view may not have had.
@@ -84,20 +84,14 @@ async fn drop_views(
 
     let replaced = replacement.map(|replacement| &replacement.view);
     let query = replacement.map(|replacement| &replacement.query);
-    let values = [
-        (&table as _, Type::TEXT),
-        (&columns as _, Type::TEXT_ARRAY),
-        (&includes_key as _, Type::BOOL),
-        (&replaced as _, Type::TEXT),
-        (&query as _, Type::TEXT),
-    ];
-    let rows = client.query_typed(include_str!("views.sql"), &values);
+    let values: Values<'_> = &[&table, &columns, &includes_key, &replaced, &query];
+    let rows = client.rows(include_str!("views.sql"), values).await?;
     let view = |row: &tokio_postgres::Row| View {
         name: row.get(0),
         create: row.get(1),
         grant: row.get(2),
     };
-    let views: Vec<View> = rows.await?.iter().map(view).collect();
+    let views: Vec<View> = rows.iter().map(view).collect();
 
     for view in views.iter().rev() {
         let statement = format!("DROP VIEW {}", view.name);
@@ -122,8 +116,7 @@ pub(super) async fn set_privileges(
     view: &str,
     statements: &str,
 ) -> Result<(), tokio_postgres::Error> {
-    let name = [(&view as _, Type::TEXT)];
-    let revoke: String = client.query_typed_one(REVOKE, &name).await?.get(0);
+    let revoke: String = client.row(REVOKE, &[&view]).await?.get(0);
     client
         .batch_execute(&format!("{revoke}; {statements}"))
         .await

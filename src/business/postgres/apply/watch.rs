@@ -10,14 +10,14 @@ use std::time::{Duration, SystemTime};
 
 use consortium_health::{Reading, Task};
 use consortium_records::{Query, Range, TABLES};
-use consortium_tables::{Place, Position, Totals, split_owner};
+use consortium_tables::{Position, Totals, split_owner};
 use tokio::time::sleep;
 
-use super::super::Halt;
-use super::super::compare::State;
-use super::super::lag::{LOOK_EVERY, Lag, age};
 use super::Plan;
 use super::state::SourceState;
+use crate::Halt;
+use crate::compare::State;
+use crate::lag::{LOOK_EVERY, Lag, age};
 
 /// The progress that the writer has committed.
 #[derive(Debug, Default)]
@@ -85,10 +85,8 @@ pub(super) async fn audience_positions(
     let mut found = Vec::new();
     for owner in owners {
         if split_owner(owner).is_some() && !plan.is_excepted(owner) {
-            let key = Place::Position.key(owner);
-            let held = plan.ledger.get(key, State::Since(height)).await;
-            let position = held.ok().flatten();
-            let position = position.and_then(|json| serde_json::from_slice(&json).ok());
+            let position = plan.position(owner, State::Since(height)).await;
+            let position = position.ok().flatten();
             found.extend(position.map(|position| (owner.clone(), position)));
         }
     }
@@ -123,12 +121,7 @@ async fn positions_and_end(
             let prefix = String::from_utf8_lossy(&space.prefix);
             let owner = prefix.trim_start_matches(TABLES).trim_end_matches('/');
             if !plan.excepted.contains(owner) {
-                let held = plan
-                    .ledger
-                    .get(Place::Position.key(owner), State::Since(height));
-                let position = held
-                    .await?
-                    .and_then(|json| serde_json::from_slice(&json).ok());
+                let position = plan.position(owner, State::Since(height)).await?;
                 found.extend(position.map(|position| (owner.to_owned(), position)));
             }
         }

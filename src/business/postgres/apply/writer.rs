@@ -16,14 +16,12 @@ use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name, space_o
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use super::super::connect::{Access, Session, alone, qualified, session};
-use super::super::halt::plain;
-use super::super::{Applying, Halt};
 use super::audience::Search;
 use super::buffer::Buffer;
 use super::confirmations::Confirmations;
 use super::fault::{FILL_AGAIN, Trouble};
 use super::front::Front;
+use super::history::Restore;
 use super::owner::{Owner, Transaction};
 use super::restored::{self, Version};
 use super::retry::Retry;
@@ -35,6 +33,10 @@ use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
 use super::{GATHER_MOST, Plan, alter, backlog, migrate, namespace};
+use crate::connect::{Access, Session, alone, qualified, session};
+use crate::halt::plain;
+use crate::statements::Statements;
+use crate::{Applying, Halt};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
@@ -106,7 +108,7 @@ impl<'a> Writer<'a> {
         let is_fill_due = plan.is_again.get() || is_fill_due(plan, stored.as_ref())?;
 
         // If the stored position belongs to another ledger, ignore it and start at event 0.
-        let chain = plan.ledger.rules.chain().to_string();
+        let chain = plan.chain();
         let here = stored.as_ref().filter(|stored| stored.chain == chain);
         let next = here.map_or(0, |stored| stored.next);
         let sources = stored.map(|stored| stored.sources);
@@ -338,7 +340,7 @@ impl<'a> Writer<'a> {
                 } else {
                     format!("{name} is not on the ledger, but stays because another object uses it")
                 };
-                plan.report.note(&plain(&note));
+                plan.note(&note);
             }
 
             for name in source.names(|_| true) {
@@ -652,9 +654,9 @@ fn note_ended<'a>(
     for name in names {
         let table = source.tables.get(name).filter(|table| !table.is_absent);
         if let Some(reason) = table.and_then(|table| table.newest()?.ended.as_ref()) {
-            plan.report.note(&plain(&format!(
+            plan.note(&format!(
                 "{owner}.{name} is no longer shared ({reason}). Its copy keeps the last rows"
-            )));
+            ));
         }
     }
 }
@@ -662,7 +664,7 @@ fn note_ended<'a>(
 /// In another encoding, some characters cannot be stored, or lengths are counted in bytes.
 async fn require_utf8(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT current_setting('server_encoding')";
-    let encoding: String = client.query_typed_one(ask, &[]).await?.get(0);
+    let encoding: String = client.row(ask, &[]).await?.get(0);
     if encoding == "UTF8" {
         return Ok(());
     }
@@ -677,18 +679,14 @@ async fn require_utf8(client: &Client) -> Result<(), Halt> {
 /// events is not enough to satisfy the options in `plan`. Fails if those options are incompatible
 /// with the stored state.
 fn is_fill_due(plan: &Plan<'_>, stored: Option<&Stored>) -> Result<bool, Halt> {
-    let rules = &plan.ledger.rules;
     let Some(stored) = stored else {
         // A complete history has to be built by replaying all events. That is impossible if this
         // ledger started from another ledger's state, because no event describes the inherited
         // rows.
-        let is_successor = rules
-            .genesis()
-            .is_some_and(|genesis| genesis.successor_of.is_some());
-        return Ok(!plan.has_history || is_successor);
+        return Ok(!plan.has_history || Restore::of(plan).is_some());
     };
 
-    if stored.chain != rules.chain().to_string() {
+    if stored.chain != plan.chain() {
         let next =
             format!("check --dir. If this ledger is the successor of the other one, {FILL_AGAIN}");
         return Err(Halt::stop(

@@ -3,15 +3,16 @@
 //! Indexes, constraints and triggers stay with the table. A view refers to a table by its
 //! identity, so it would bypass the front unless its text is parsed again after the renaming.
 
-use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Error};
+use tokio_postgres::Client;
 
 use crate::apply::copy::rows_table;
+use crate::apply::fault::try_to;
 use crate::apply::front::Front;
 use crate::apply::sql::{IN_BREACH, Saved, Table};
 use crate::apply::{Plan, alter, views};
 use crate::connect::quoted;
 use crate::halt::plain;
+use crate::statements::{Statements, Values};
 use crate::{Halt, Report};
 
 /// Lists the views that use the table `$1` or its row type, each with the statement that defines it
@@ -101,9 +102,9 @@ pub(in crate::apply) async fn add_front(
     }
 
     client.batch_execute(&format!("LOCK {view}")).await?;
-    let name = [(&view as _, Type::TEXT)];
-    let readers = client.query_typed(READERS, &name).await?;
-    let rights = client.query_typed_one(RIGHTS, &name).await?;
+    let name: Values<'_> = &[&view];
+    let readers = client.rows(READERS, name).await?;
+    let rights = client.row(RIGHTS, name).await?;
 
     // The rows of a shared table without a key were in a child, which already has the right name.
     let table = front.table();
@@ -121,7 +122,12 @@ pub(in crate::apply) async fn add_front(
     views::set_privileges(client, &view, rights.get(0)).await?;
 
     for reader in readers {
-        if !redefine(client, reader.get(1)).await? {
+        // Class 42 covers a missing privilege, and a query that is valid only for a table.
+        let is_redefined = match reader.get(1) {
+            Some(statement) => try_to(client, statement, "42").await?,
+            None => false,
+        };
+        if !is_redefined {
             let reader: &str = reader.get(0);
             report.warning(&plain(&format!(
                 "{reader} now reads {table}, so it does not fail if that is out of date. Create it \
@@ -140,26 +146,4 @@ pub(in crate::apply) async fn add_front(
         })?;
     }
     Ok(true)
-}
-
-/// Runs `statement` if there is one, and returns whether the database has accepted it.
-async fn redefine(client: &Client, statement: Option<&str>) -> Result<bool, Error> {
-    let Some(statement) = statement else {
-        return Ok(false);
-    };
-
-    let attempt = format!("SAVEPOINT reader; {statement}; RELEASE reader");
-    match client.batch_execute(&attempt).await {
-        Ok(()) => Ok(true),
-        // Class 42 covers a missing privilege, and a query that is valid only for a table.
-        Err(error)
-            if error
-                .code()
-                .is_some_and(|state| state.code().starts_with("42")) =>
-        {
-            let undo = "ROLLBACK TO reader; RELEASE reader";
-            client.batch_execute(undo).await.map(|()| false)
-        }
-        Err(error) => Err(error),
-    }
 }

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use consortium_tables::{Change, Schema};
 use serde::Deserialize;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 pub(super) use self::fronts::{add_front, space_tables};
 use super::super::Halt;
 use super::state::{SourceState, has_table};
 use super::table::Definition;
+use crate::statements::Statements;
 
 /// The scripts that create or replace the functions of the outbox.
 pub(super) const OUTBOX_FUNCTIONS: [&str; 2] = [
@@ -52,16 +52,15 @@ impl Mark {
             Self::Column(table, column) => {
                 let ask = "SELECT FROM pg_attribute
                     WHERE attrelid = ('consortium.' || $1)::regclass AND attname = $2";
-                let names = [(&table as _, Type::TEXT), (&column as _, Type::TEXT)];
-                client.execute_typed(ask, &names).await?
+                client.run(ask, &[&table, &column]).await?
             }
             Self::Function(name) => {
                 let ask = "SELECT WHERE to_regproc($1) IS NOT NULL";
-                client.execute_typed(ask, &[(&name, Type::TEXT)]).await?
+                client.run(ask, &[&name]).await?
             }
             Self::Condition(condition) => {
                 let ask = format!("SELECT WHERE {condition}");
-                client.execute_typed(&ask, &[]).await?
+                client.run(&ask, &[]).await?
             }
         };
         Ok(count > 0)

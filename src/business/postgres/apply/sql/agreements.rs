@@ -21,13 +21,13 @@ use consortium_records::{Agreement, Condition, LIMIT_MAX, Query, Transaction, Up
 use consortium_tables::Unopened;
 use futures_util::future::try_join;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::row::{NO_READER, as_text};
 use super::terms::{self, HIDDEN, HiddenTerms, TERMS, execute_with_terms, to_json};
 use super::{json, problem_of_read};
 use crate::compare::State;
 use crate::halt::plain;
+use crate::statements::{Statements, Values};
 use crate::{Halt, LedgerReader};
 
 const FORGETTABLE: &str =
@@ -141,12 +141,7 @@ impl Step {
                 let update = "UPDATE consortium.agreements SET state = $2, waiting_for = $3
                     WHERE id = $1 AND state = 'open'";
                 let id = id.to_string();
-                let values = [
-                    (&id as _, Type::TEXT),
-                    (&state as _, Type::TEXT),
-                    (&waiting_for as _, Type::TEXT_ARRAY),
-                ];
-                let has_changed = client.execute_typed(update, &values).await? > 0;
+                let has_changed = client.run(update, &[&id, &state, &waiting_for]).await? > 0;
 
                 if has_changed && matches!(state, "rejected" | "expired") {
                     discard_terms(client, &[id.as_str()]).await?;
@@ -216,7 +211,7 @@ impl Proposed {
         }
 
         let delete = "DELETE FROM consortium.agreement_changes WHERE agreement = $1";
-        client.execute_typed(delete, &[(&id, Type::TEXT)]).await?;
+        client.run(delete, &[&id]).await?;
         if let Ok(terms) = &self.terms {
             let insert = format!("INSERT INTO consortium.agreement_changes {TERMS}");
             execute_with_terms(client, &insert, &id, terms, &self.hidden).await?;
@@ -235,7 +230,7 @@ impl Proposed {
         let ask = "SELECT problem FROM consortium.agreement_changes
             WHERE agreement = $1 AND problem IS NOT NULL";
         let id = self.id.to_string();
-        let rows = client.query_typed(ask, &[(&id, Type::TEXT)]).await?;
+        let rows = client.rows(ask, &[&id]).await?;
 
         let shown = rows.iter().map(|row| row.get(0));
         let mut problems = shown.chain(self.hidden.problems());
@@ -301,26 +296,23 @@ impl Proposed {
         let transaction = terms.ok().map(to_json);
         let problem = terms.err();
         let value = raw.and_then(|raw| json::check(raw).ok());
-        let deadline_us = self.deadline_us.cast_signed();
-        let height = self.height.cast_signed();
-        let time_us = self.time_us.cast_signed();
 
-        let values = [
-            (&id as _, Type::TEXT),
-            (&self.proposer as _, Type::TEXT),
-            (&self.parties as _, Type::TEXT_ARRAY),
-            (&self.waiting_for as _, Type::TEXT_ARRAY),
-            (&deadline_us as _, Type::INT8),
-            (&transaction as _, Type::TEXT),
-            (&key as _, Type::TEXT),
-            (&value as _, Type::TEXT),
-            (&raw as _, Type::BYTEA),
-            (&problem as _, Type::TEXT),
-            (&height as _, Type::INT8),
-            (&time_us as _, Type::INT8),
-            (&self.title as _, Type::TEXT),
+        let values: Values<'_> = &[
+            &id,
+            &self.proposer,
+            &self.parties,
+            &self.waiting_for,
+            &self.deadline_us,
+            &transaction,
+            &key,
+            &value,
+            &raw,
+            &problem,
+            &self.height,
+            &self.time_us,
+            &self.title,
         ];
-        Ok(client.execute_typed(statement, &values).await? > 0)
+        Ok(client.run(statement, values).await? > 0)
     }
 }
 
@@ -329,6 +321,14 @@ pub(super) async fn look_up(ledger: &LedgerReader, id: Digest, floor: u64) -> Re
     ledger
         .page(&Query::AgreementTerms(id), State::Since(floor))
         .await
+}
+
+pub(super) fn open_agreements_of(member: &str) -> Query {
+    Query::Agreements {
+        member: member.into(),
+        from: Bytes::new(),
+        limit: LIMIT_MAX,
+    }
 }
 
 /// Returns the title of `terms` as PostgreSQL can store it.
@@ -383,12 +383,7 @@ async fn discard_terms(client: &Client, ids: &[&str]) -> Result<(), Halt> {
         SET (transaction, key, value, raw, problem) = (NULL, NULL, NULL, NULL, $2)
         WHERE id IN (SELECT agreement FROM deleted d
             WHERE d.operation = 'set' OR starts_with(d.problem, $3))";
-    let values = [
-        (&ids as _, Type::TEXT_ARRAY),
-        (&DISCARDED as _, Type::TEXT),
-        (&HIDDEN as _, Type::TEXT),
-    ];
-    client.execute_typed(discard, &values).await?;
+    client.run(discard, &[&ids, &DISCARDED, &HIDDEN]).await?;
     Ok(())
 }
 
@@ -397,10 +392,7 @@ async fn discard_terms(client: &Client, ids: &[&str]) -> Result<(), Halt> {
 pub(super) async fn expire(client: &Client, time_us: u64) -> Result<(), Halt> {
     let update = "UPDATE consortium.agreements SET state = 'expired' WHERE state = 'open'
         AND deadline <= timestamptz 'epoch' + interval '1 microsecond' * $1 RETURNING id";
-    let time_us = time_us.cast_signed();
-    let rows = client
-        .query_typed(update, &[(&time_us, Type::INT8)])
-        .await?;
+    let rows = client.rows(update, &[&time_us]).await?;
     if rows.is_empty() {
         return Ok(());
     }
@@ -418,11 +410,7 @@ pub(super) async fn reload(
     floor: u64,
 ) -> Result<(), Halt> {
     let mut listed = Vec::new();
-    let mut next = Some(Query::Agreements {
-        member: member.into(),
-        from: Bytes::new(),
-        limit: LIMIT_MAX,
-    });
+    let mut next = Some(open_agreements_of(member));
     while let Some(query) = next {
         let answer = ledger.page(&query, State::Since(floor)).await?.answer;
         next = query.after(&answer);
@@ -438,7 +426,7 @@ pub(super) async fn reload(
             // The row may have been edited, or closed by a step that a restore has undone.
             let id = agreement.id.to_string();
             let delete = "DELETE FROM consortium.agreements WHERE id = $1";
-            client.execute_typed(delete, &[(&id, Type::TEXT)]).await?;
+            client.run(delete, &[&id]).await?;
             listed.push(id);
 
             let proposed = Proposed::of(&ledger.entries, agreement).await?;
@@ -448,8 +436,7 @@ pub(super) async fn reload(
 
     let ask = "SELECT id FROM consortium.agreements
         WHERE state = 'open' AND id NOT IN (SELECT unnest($1))";
-    let values = [(&listed as _, Type::TEXT_ARRAY)];
-    for row in client.query_typed(ask, &values).await? {
+    for row in client.rows(ask, &[&listed]).await? {
         let Ok(id) = row.get::<_, &str>(0).parse() else {
             continue;
         };

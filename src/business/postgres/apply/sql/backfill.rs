@@ -12,15 +12,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::ProblemCode;
-use consortium_client::{AskError, Page};
+use consortium_client::Page;
 use consortium_records::{
     Closing, Difference, Entry, LIMIT_MAX, Moment, Next, Query, Range, Version,
 };
 use tokio::time::Instant;
 
 use super::history::{Gap, Reason};
-use super::listing::dropped;
+use super::listing::{closing_of, dropped};
 use super::row::{Row, RowMaker, Stored};
 use super::state::Backfill;
 use super::table::Table;
@@ -271,11 +270,7 @@ impl<'a> Step<'a> {
     }
 
     async fn add(&mut self, entry: Entry) -> Result<(), Trouble> {
-        let maker = RowMaker {
-            entries: &self.plan.ledger.entries,
-            space: self.table.space,
-            has_forgettable: self.plan.sql.has_forgettable,
-        };
+        let maker = RowMaker::new(self.plan, self.table.space);
         if let Some(stored) = Stored::of_entry(entry) {
             let row = maker.row(stored).await?.detached();
             self.bytes += row.bytes();
@@ -301,9 +296,7 @@ impl<'a> Step<'a> {
             Err(error) => error,
         };
 
-        let is_closed =
-            matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Closed);
-        if is_closed && let Some(closing) = dropped(ledger, query).await {
+        if let Some(closing) = closing_of(ledger, query, &error).await {
             let gap = Gap {
                 reason: Reason::Closed,
                 stored_key: &closing.prefix,

@@ -32,8 +32,7 @@ pub(in crate::apply) async fn check(
     };
 
     let now = present(plan, saved.next).await?;
-    let keyring = plan.ledger.keyring.as_ref();
-    let reader = keyring.map(|keyring| keyring.client().public().to_string());
+    let reader = plan.reader_text();
 
     let mut incomplete = state::incomplete_tables(client).await?;
 
@@ -94,7 +93,7 @@ pub(in crate::apply) async fn check(
     }
 
     let behind = now.sequence.saturating_sub(saved.next);
-    all.extend(check_agreements::check(&plan.ledger, client, &saved, behind).await?);
+    all.extend(check_agreements::check(plan, client, &saved, behind).await?);
     Ok(all)
 }
 

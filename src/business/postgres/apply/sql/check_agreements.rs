@@ -6,25 +6,24 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use consortium_records::{AgreementState, LIMIT_MAX, Query, Who};
+use consortium_records::{AgreementState, Who};
 use futures_util::future::try_join_all;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
 use super::agreements::{self, Proposed};
 use super::state::Saved;
-use crate::apply::Checked;
+use crate::Halt;
 use crate::apply::check::{CHANGED, MISSING, NOT_ON_LEDGER};
+use crate::apply::{Checked, Plan};
 use crate::compare::State;
-use crate::{Halt, LedgerReader};
+use crate::statements::Statements;
 
 /// How many agreements are looked up at once. Each takes one request.
 const LOOKUPS_MAX: usize = 8;
 
 /// Compares the agreements. Returns `None` if there are none, or if they are about to be reloaded.
 pub(super) async fn check(
-    ledger: &LedgerReader,
+    plan: &Plan<'_>,
     client: &Client,
     saved: &Saved,
     behind: u64,
@@ -42,7 +41,7 @@ pub(super) async fn check(
         behind,
         ..Checked::default()
     };
-    let mut missing = open_ids(ledger, saved, member).await?;
+    let mut missing = open_ids(plan, saved, member).await?;
 
     let ask = format!(
         "SELECT id, state, waiting_for, deadline > now() AS is_running FROM consortium.agreements
@@ -50,15 +49,13 @@ pub(super) async fn check(
     );
     let mut after: Option<String> = None;
     loop {
-        let rows = client.query_typed(&ask, &[(&after, Type::TEXT)]).await?;
+        let rows = client.rows(&ask, &[&after]).await?;
         let Some(last) = rows.last() else {
             break;
         };
         after = last.get("id");
 
-        let compared = rows
-            .iter()
-            .map(|row| difference(ledger, client, saved, row));
+        let compared = rows.iter().map(|row| difference(plan, client, saved, row));
         for (row, how) in rows.iter().zip(try_join_all(compared).await?) {
             let id: &str = row.get("id");
             missing.remove(id);
@@ -77,19 +74,11 @@ pub(super) async fn check(
 }
 
 /// Returns the ids of the open agreements of `member` whose proposals `apply` has read.
-async fn open_ids(
-    ledger: &LedgerReader,
-    saved: &Saved,
-    member: &str,
-) -> Result<BTreeSet<String>, Halt> {
+async fn open_ids(plan: &Plan<'_>, saved: &Saved, member: &str) -> Result<BTreeSet<String>, Halt> {
     let mut ids = BTreeSet::new();
-    let mut next = Some(Query::Agreements {
-        member: member.into(),
-        from: Bytes::new(),
-        limit: LIMIT_MAX,
-    });
+    let mut next = Some(agreements::open_agreements_of(member));
     while let Some(query) = next {
-        let page = ledger.page(&query, State::Since(saved.height)).await?;
+        let page = plan.ledger.page(&query, State::Since(saved.height)).await?;
         for agreement in &page.answer.agreements {
             let is_read = page.sequence <= saved.next || agreement.proposer.time_us < saved.time_us;
             if is_read && agreement.state_at(page.time_us) == AgreementState::Open {
@@ -103,7 +92,7 @@ async fn open_ids(
 
 /// Returns how `row` differs from the ledger's agreement, if it does.
 async fn difference(
-    ledger: &LedgerReader,
+    plan: &Plan<'_>,
     client: &Client,
     saved: &Saved,
     row: &Row,
@@ -111,7 +100,7 @@ async fn difference(
     let Ok(id) = row.get::<_, &str>("id").parse() else {
         return Ok(Some(NOT_ON_LEDGER));
     };
-    let mut page = agreements::look_up(ledger, id, saved.height).await?;
+    let mut page = agreements::look_up(&plan.ledger, id, saved.height).await?;
     let is_behind = page.sequence > saved.next;
     let state: &str = row.get("state");
 
@@ -133,11 +122,9 @@ async fn difference(
         actual == AgreementState::Open && BTreeSet::from_iter(shown) == missing
     };
 
-    let mut proposed = Proposed::of(&ledger.entries, agreement).await?;
-    let keyring = ledger.keyring.as_ref();
-    let reader = keyring.map(|keyring| keyring.client().public().to_string());
+    let mut proposed = Proposed::of(&plan.ledger.entries, agreement).await?;
     proposed
-        .ignore_other_view(client, reader == saved.reader)
+        .ignore_other_view(client, plan.reader_text() == saved.reader)
         .await?;
 
     let is_changed = !has_same_answers || proposed.is_altered(client).await?;

@@ -26,6 +26,7 @@ use super::table::Table;
 use crate::apply::fault::Trouble;
 use crate::apply::front::Shape;
 use crate::connect::quoted;
+use crate::statements::Statements;
 
 /// Which rows can lack the value of a column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +110,7 @@ impl Table<'_> {
         // The order makes the server use the index of these rows, whatever its statistics say.
         let table = self.qualified();
         let ask = format!("SELECT FROM {table} WHERE problem IS NOT NULL ORDER BY height LIMIT 1");
-        Ok(self.client.execute_typed(&ask, &[]).await? > 0)
+        Ok(self.client.run(&ask, &[]).await? > 0)
     }
 
     /// Returns the expressions that replace columns in the front.

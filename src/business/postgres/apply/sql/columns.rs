@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_rulebook::{Field, Form as JsonForm, Kind, Space};
 use postgres_protocol::escape::escape_literal;
 use serde::{Deserialize, Serialize};
-use tokio_postgres::types::Type;
 
 use super::checks::Role;
 use super::names::candidates;
@@ -25,6 +24,7 @@ use super::table::Table;
 use crate::apply::fault::Trouble;
 use crate::apply::views;
 use crate::connect::quoted;
+use crate::statements::Statements;
 
 /// The name of the trigger that fills the columns.
 pub(in crate::apply) const COLUMNS_TRIGGER: &str = "consortium_columns";
@@ -193,11 +193,7 @@ impl Table<'_> {
                 WHERE attrelid = $1::regclass AND NOT attisdropped),
             EXISTS (SELECT FROM pg_trigger
                 WHERE tgrelid = $1::regclass AND tgname = $2 AND tgenabled IN ('O', 'A'))";
-        let values = [
-            (&table as _, Type::TEXT),
-            (&COLUMNS_TRIGGER as _, Type::TEXT),
-        ];
-        let found = self.client.query_typed_one(ask, &values).await?;
+        let found = self.client.row(ask, &[&table, &COLUMNS_TRIGGER]).await?;
         let taken = BTreeSet::from_iter(found.get::<_, Vec<String>>(0));
         let has_trigger: bool = found.get(1);
 
@@ -301,8 +297,7 @@ impl Table<'_> {
             WHERE CASE WHEN $1 IS NULL OR value ?| $1 THEN {} END",
             is_outdated(columns)
         );
-        let values = [(&only_with as _, Type::TEXT_ARRAY)];
-        self.client.execute_typed(&update, &values).await?;
+        self.client.run(&update, &[&only_with]).await?;
         Ok(())
     }
 }

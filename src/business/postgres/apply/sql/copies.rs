@@ -19,7 +19,7 @@ use consortium_api::Event;
 use consortium_client::Page;
 use consortium_client::feed::{Change, Kind};
 use consortium_client::unstable::{Meaning, News, Reload, meaning};
-use consortium_records::{Operation, Query, Range};
+use consortium_records::Operation;
 use consortium_tables::{Part, Stamp};
 use tokio_postgres::Client;
 
@@ -97,7 +97,7 @@ impl<'a> Copies<'a> {
         let restore = Restore::of(plan);
         // A new history begins with the oldest event, unless the ledger has inherited entries.
         let replays = is_new && plan.has_history && restore.is_none();
-        let chain = plan.ledger.rules.chain().to_string();
+        let chain = plan.chain();
         if mem::replace(&mut copies.saved.chain, chain.clone()) != chain && !replays {
             copies.skip_to(now);
             for space in copies.saved.tables.values_mut() {
@@ -127,8 +127,7 @@ impl<'a> Copies<'a> {
     fn review_options(&mut self, member: Option<String>) {
         let plan = self.plan;
         let saved = &mut self.saved;
-        let keyring = plan.ledger.keyring.as_ref();
-        let reader = keyring.map(|keyring| keyring.client().public().to_string());
+        let reader = plan.reader_text();
         let has_changed = saved.member != member
             || saved.reader != reader
             || saved.has_history != plan.has_history
@@ -259,8 +258,7 @@ impl<'a> Copies<'a> {
         self.saved.note_whole_tables();
 
         let ledger = &self.plan.ledger;
-        let keyring = ledger.keyring.as_ref();
-        let changes = Change::all_of(event, keyring.map(|keyring| keyring.client().public()))?;
+        let changes = Change::all_of(event, self.plan.reader())?;
 
         let mut has_changed = false;
         if changes.iter().all(|change| change.kind == Kind::Reload) {
@@ -346,11 +344,7 @@ impl<'a> Copies<'a> {
                 unopened.push((actions.len(), record));
             }
 
-            let maker = RowMaker {
-                entries: &plan.ledger.entries,
-                space,
-                has_forgettable: plan.sql.has_forgettable,
-            };
+            let maker = RowMaker::new(plan, space);
             let row = Box::new(maker.row(stored).await?.detached());
             self.queued_bytes += row.bytes();
 
@@ -373,11 +367,7 @@ impl<'a> Copies<'a> {
     /// would cost a round trip for every record that needs a request.
     async fn open_records(&mut self) -> Result<(), Halt> {
         for (name, records) in mem::take(&mut self.unopened) {
-            let maker = RowMaker {
-                entries: &self.plan.ledger.entries,
-                space: &self.saved.tables[&name],
-                has_forgettable: self.plan.sql.has_forgettable,
-            };
+            let maker = RowMaker::new(self.plan, &self.saved.tables[&name]);
             let (indices, versions): (Vec<_>, Vec<_>) = records.into_iter().unzip();
             let rows = maker.rows(versions).await?;
 
@@ -448,8 +438,7 @@ impl<'a> Copies<'a> {
                 continue;
             }
 
-            let query = Query::Spaces(Range::of(space.prefix.clone())).limited(1);
-            let page = self.plan.ledger.page(&query, state).await?;
+            let page = self.plan.first_space(&space.prefix, state).await?;
             if let Some(found) = page.answer.spaces.first()
                 && found.prefix == space.prefix
                 && found.rules.has_private_fields()

@@ -15,6 +15,7 @@ use super::table::{ROWS, Table, query};
 use crate::apply::alter::is_referenced;
 use crate::apply::fault::Trouble;
 use crate::apply::rows::BATCH_BYTES_MAX;
+use crate::statements::Statements;
 
 /// The maximum number of rows that are taken back at once.
 const TAKEN_ROWS_MAX: usize = 1000;
@@ -70,7 +71,7 @@ impl Table<'_> {
                         + extract(microseconds FROM time)::bigint % 1000000 AS time_us
                 FROM taken ORDER BY number"
             );
-            let taken = self.client.query_typed(&take, &[]).await?;
+            let taken = self.client.rows(&take, &[]).await?;
             let Some(last) = taken.last() else {
                 break;
             };

@@ -21,7 +21,6 @@ use consortium_health::{Reading, Task};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::private::{Afterwards, Marks, Opened, Reference, Whole};
 use super::row::{Content, FORGOTTEN, IN_BREACH, RowMaker};
@@ -31,6 +30,7 @@ use super::{Signals, json};
 use crate::Halt;
 use crate::apply::fault::Trouble;
 use crate::apply::{Plan, search_path, skipped};
+use crate::statements::{Statements, Values};
 
 /// The number of values that are downloaded at once.
 const DOWNLOADS_MAX: usize = 16;
@@ -46,10 +46,10 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals, client: &Client) -> 
     let wait = "SELECT extract(epoch FROM min(due_at) - now())::float8 FROM consortium.wanted";
 
     loop {
-        let wanted = client.query_typed(due, &[]).await?;
+        let wanted = client.rows(due, &[]).await?;
         if wanted.is_empty() {
             plan.report.record(Task::Fetch, Reading::Drained);
-            let seconds: Option<f64> = client.query_typed_one(wait, &[]).await?.get(0);
+            let seconds: Option<f64> = client.row(wait, &[]).await?.get(0);
             let wait =
                 seconds.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
             let _woken = timeout(wait.unwrap_or(IDLE).min(IDLE), signals.fetcher.notified()).await;
@@ -89,8 +89,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals, client: &Client) -> 
                 }
                 Err(Trouble::Halt(halt)) => return Err(halt),
             };
-            let values = [(&number as _, Type::INT8), (&fault as _, Type::TEXT)];
-            client.execute_typed(statement, &values).await?;
+            client.run(statement, &[&number, &fault]).await?;
             plan.report.record(Task::Fetch, Reading::Settled);
             Ok::<(), Halt>(())
         };
@@ -125,11 +124,7 @@ async fn fetch(
     let is_late = attempts >= ATTEMPTS_UNTIL_GONE;
     let why = match Fetched::ask(&plan.ledger.members, stored_key, stand_in.as_bytes()).await {
         Ok(Fetched::Envelope(value)) => {
-            let maker = RowMaker {
-                entries: &plan.ledger.entries,
-                space: table.space,
-                has_forgettable: true,
-            };
+            let maker = RowMaker::new(plan, table.space);
             let key = Bytes::copy_from_slice(stored_key);
             let content = maker.content(&key, signer, value).await?;
             store(table, stored_key, reference, &content).await?;
@@ -240,18 +235,18 @@ async fn store_fields(
         let mut problem = json::check(&opened.raw).err().map(str::to_owned);
         // The second attempt leaves out a value that the operator's index or constraint rejects.
         for is_last in [false, true] {
-            let values = [
-                (&opened.raw as _, Type::BYTEA),
-                (&opened.hidden_fields as _, Type::TEXT),
-                (&opened.breach as _, Type::TEXT),
-                (&problem as _, Type::TEXT),
-                (&stored_key as _, Type::BYTEA),
-                (&reference as _, Type::TEXT),
+            let values: Values<'_> = &[
+                &opened.raw,
+                &opened.hidden_fields,
+                &opened.breach,
+                &problem,
+                &stored_key,
+                &reference,
             ];
-            match table.client.execute_typed(&update, &values).await {
+            match table.client.run(&update, values).await {
                 Ok(count) => {
                     has_changed |= count > 0;
-                    skipped::require_none(table.client, target, &condition, &values).await?;
+                    skipped::require_none(table.client, target, &condition, values).await?;
                     break;
                 }
                 Err(error) if is_last => return Err(error.into()),
@@ -281,11 +276,10 @@ async fn read_stored(
         marks.hidden_fields(),
         marks.breach()
     );
-    let values = [
-        (&stored_key as _, Type::BYTEA),
-        (&reference as _, Type::TEXT),
-    ];
-    let found = table.client.query_typed_opt(&ask, &values).await?;
+    let found = table
+        .client
+        .optional_row(&ask, &[&stored_key, &reference])
+        .await?;
     Ok(found.map(|row| Opened {
         raw: row.get(0),
         hidden_fields: row.get(1),
@@ -316,16 +310,10 @@ async fn store(
         // The second attempt leaves out a value that the operator's index or constraint rejects.
         for is_last in [false, true] {
             let raw = content.raw.as_deref();
-            let values = [
-                (&content.key as _, Type::TEXT),
-                (&raw as _, Type::BYTEA),
-                (&problem as _, Type::TEXT),
-                (&stored_key as _, Type::BYTEA),
-                (&reference as _, Type::TEXT),
-            ];
-            match table.client.execute_typed(&update, &values).await {
+            let values: Values<'_> = &[&content.key, &raw, &problem, &stored_key, &reference];
+            match table.client.run(&update, values).await {
                 Ok(_) => {
-                    skipped::require_none(table.client, target, &unchanged, &values).await?;
+                    skipped::require_none(table.client, target, &unchanged, values).await?;
                     break;
                 }
                 Err(error) if is_last => return Err(error.into()),

@@ -20,7 +20,6 @@ use consortium_tables::NAME_BYTES_MAX;
 use postgres_protocol::escape::escape_literal;
 use tokio::time::Instant;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::row::as_text;
 use super::schedule::{DELAY_FACTOR, FAULT_DELAY};
@@ -29,6 +28,7 @@ use crate::apply::Plan;
 use crate::apply::state::has_table;
 use crate::connect::{qualified, quoted};
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// For more changed records than this, one listing of their space needs fewer requests.
 const SINGLE_READS_MAX: usize = 16;
@@ -190,9 +190,7 @@ impl<'a> FigureViews<'a> {
                 changed.insert(format!("{}_totals", space.name));
                 "INSERT INTO consortium.current_figures VALUES ($1) ON CONFLICT DO NOTHING"
             };
-            client
-                .execute_typed(mark, &[(&space.name, Type::TEXT)])
-                .await?;
+            client.run(mark, &[&space.name]).await?;
         }
         Ok(())
     }
@@ -328,12 +326,7 @@ async fn store(
         .as_ref()
         .map(|keys| Vec::from_iter(keys.iter().filter_map(|key| as_text(key))));
     let json = serde_json::Value::from(rows.rows).to_string();
-    let values = [
-        (&space.name as _, Type::TEXT),
-        (&names as _, Type::TEXT_ARRAY),
-        (&json as _, Type::TEXT),
-    ];
-    client.execute_typed(STORE, &values).await?;
+    client.run(STORE, &[&space.name, &names, &json]).await?;
     Ok(())
 }
 
@@ -353,7 +346,7 @@ async fn define_view(
 
     let ask = "SELECT ARRAY(SELECT attname::text FROM pg_attribute
         WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum)";
-    let present = client.query_typed_one(ask, &[(&view, Type::TEXT)]).await?;
+    let present = client.row(ask, &[&view]).await?;
     let mut columns: Vec<String> = present.get(0);
     let is_leading = |name: &String| leading.split(", ").any(|own| own == name);
     let is_new = !columns.iter().any(is_leading);

@@ -5,7 +5,6 @@
 
 use consortium_client::entries::Breach;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::private::{MARKS, erasable_fields};
 use super::row::{Row, key_text};
@@ -14,6 +13,7 @@ use crate::Halt;
 use crate::apply::fault::Trouble;
 use crate::apply::history::{Restore, TIME};
 use crate::apply::skipped;
+use crate::statements::{Statements, Values};
 
 /// Why versions are missing. The column `reason` of `ledger.history_gaps` has further values.
 #[derive(Clone, Copy)]
@@ -212,13 +212,10 @@ impl Table<'_> {
         );
 
         let key = key_text(stored_key);
-        let until_us = until_us.cast_signed();
-        let values = [
-            (&key as _, Type::TEXT),
-            (&stored_key as _, Type::BYTEA),
-            (&until_us as _, Type::INT8),
-        ];
-        let found = self.client.query_typed_one(&count, &values).await?;
+        let found = self
+            .client
+            .row(&count, &[&key, &stored_key, &until_us])
+            .await?;
         Ok(found.get::<_, i64>(0).cast_unsigned())
     }
 
@@ -231,15 +228,8 @@ impl Table<'_> {
 
         let reason = gap.reason.name();
         let key = key_text(gap.stored_key);
-        let until_us = gap.until_us.cast_signed();
-        let values = [
-            (&self.name as _, Type::TEXT),
-            (&gap.stored_key as _, Type::BYTEA),
-            (&reason as _, Type::TEXT),
-            (&key as _, Type::TEXT),
-            (&until_us as _, Type::INT8),
-        ];
-        self.client.execute_typed(&insert, &values).await?;
+        let values: Values<'_> = &[&self.name, &gap.stored_key, &reason, &key, &gap.until_us];
+        self.client.run(&insert, values).await?;
         Ok(())
     }
 

@@ -11,13 +11,13 @@ use consortium_api::ProblemCode;
 use consortium_client::{AskError, Page, closing_query, dropped_at};
 use consortium_records::{Closing, Entry, LIMIT_MAX, Moment, Query, Range};
 use tokio::time::{Instant, sleep};
-use tokio_postgres::types::Type;
 
 use super::row::{Row, as_text, key_text};
 use super::table::Table;
 use crate::apply::fault::Trouble;
 use crate::compare::State;
 use crate::halt::plain;
+use crate::statements::{Statements, Values};
 use crate::{Halt, LedgerReader};
 
 /// For how long, and at what interval, the first page is requested again if its state is too old.
@@ -127,13 +127,7 @@ impl<'a> Listing<'a> {
 
     /// Notes the closing because of which `query` has failed with `error`, or else fails.
     async fn skip(&mut self, query: &Query, error: AskError) -> Result<Closing, Halt> {
-        let is_closed =
-            matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Closed);
-        let closing = if is_closed {
-            dropped(self.ledger, query).await
-        } else {
-            None
-        };
+        let closing = closing_of(self.ledger, query, &error).await;
         let closing = closing.ok_or(error)?;
 
         self.closed.push(closing.prefix.clone());
@@ -155,6 +149,18 @@ pub(super) fn not_served(prefix: &[u8]) -> String {
          its records, run `consortium archive` at one of them, then restart apply with --again",
         plain(&key_text(prefix))
     )
+}
+
+/// Returns the closing because of which `query` has failed with `error`, if that is the cause.
+pub(super) async fn closing_of(
+    ledger: &LedgerReader,
+    query: &Query,
+    error: &AskError,
+) -> Option<Closing> {
+    if !matches!(error, AskError::Problem(problem) if problem.code == ProblemCode::Closed) {
+        return None;
+    }
+    dropped(ledger, query).await
 }
 
 /// Returns the closing in which `query` starts, if the members have begun to drop it.
@@ -222,17 +228,17 @@ impl Sweep {
         let keys = Vec::from_iter(direct.iter().map(|row| &row.key));
         let stored_keys = Vec::from_iter(indirect.iter().map(|row| &row.stored_key[..]));
         let closed = Vec::from_iter(closed.iter().map(|prefix| &prefix[..]));
-        let values = [
-            (&self.start.key as _, Type::TEXT),
-            (&self.end.key as _, Type::TEXT),
-            (&keys as _, Type::TEXT_ARRAY),
-            (&self.start.stored_key as _, Type::BYTEA),
-            (&self.end.stored_key as _, Type::BYTEA),
-            (&stored_keys as _, Type::BYTEA_ARRAY),
-            (&closed as _, Type::BYTEA_ARRAY),
-        ];
 
         let statement = statement(&condition);
-        Ok(table.client.query_typed(&statement, &values).await?)
+        let values: Values<'_> = &[
+            &self.start.key,
+            &self.end.key,
+            &keys,
+            &self.start.stored_key,
+            &self.end.stored_key,
+            &stored_keys,
+            &closed,
+        ];
+        Ok(table.client.rows(&statement, values).await?)
     }
 }

@@ -45,7 +45,6 @@ use consortium_health::{Reading, Task};
 use consortium_records::{Query, Range, TABLES};
 use tokio::sync::Notify;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 pub(super) use self::check::check;
 pub(super) use self::columns::COLUMNS_TRIGGER;
@@ -58,6 +57,7 @@ pub(super) use self::table::Table;
 use super::{Plan, migrate, recent};
 use crate::Halt;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The tasks that share the session of `upkeep`, and therefore its errors.
 pub(super) const UPKEEP_TASKS: [Task; 5] = [
@@ -230,8 +230,7 @@ impl<'a> Sql<'a> {
         if !self.changed.is_empty() {
             let notify = "SELECT pg_notify('ledger', name) FROM unnest($1) name";
             let names = Vec::from_iter(&self.changed);
-            let names = [(&names as _, Type::TEXT_ARRAY)];
-            client.execute_typed(notify, &names).await?;
+            client.run(notify, &[&names]).await?;
         }
         Ok(())
     }
@@ -284,7 +283,7 @@ async fn present(plan: &Plan<'_>, next: u64) -> Result<Page, Halt> {
 
 /// Returns the names of our key according to most members, if it has any.
 async fn own_signer(plan: &Plan<'_>) -> Option<SignerEntry> {
-    let key = plan.ledger.keyring.as_ref()?.client().public();
+    let key = plan.reader()?;
     let members = &plan.ledger.members;
     let lists = members.ask_most(|api, limit| async move { api.signers(limit).await });
     let lists = lists.await;

@@ -4,7 +4,6 @@
 //! than the dump therefore survives, and the application would keep reading its old rows.
 
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::columns::COLUMNS_TRIGGER;
 use super::names::candidates;
@@ -13,6 +12,7 @@ use super::row::LEFT_OUT;
 use super::state::Space;
 use super::table::{Erased, Table};
 use crate::apply::fault::Trouble;
+use crate::statements::Statements;
 
 /// Returns a state that reloads the table `name`, if `apply` has created it and all its rows are
 /// under `prefix`. The saved state must not list the table.
@@ -38,7 +38,7 @@ pub(super) async fn adopt(
         WHERE NOT starts_with(key, $1) AND NOT starts_with(key, '\\x' || encode(p.bytes, 'hex'))
             AND position(p.bytes IN stored_key) IS DISTINCT FROM 1 LIMIT 1"
     );
-    if client.execute_typed(&ask, &[(&prefix, Type::TEXT)]).await? > 0 {
+    if client.run(&ask, &[&prefix]).await? > 0 {
         return Ok(None);
     }
 
@@ -47,11 +47,7 @@ pub(super) async fn adopt(
             FROM pg_trigger WHERE tgrelid = $1::regclass AND tgname = $2), '[]'),
         ARRAY(SELECT attname::text FROM pg_attribute
             WHERE attrelid = $1::regclass AND NOT attisdropped)";
-    let values = [
-        (&qualified as _, Type::TEXT),
-        (&COLUMNS_TRIGGER as _, Type::TEXT),
-    ];
-    let found = client.query_typed_one(ask, &values).await?;
+    let found = client.row(ask, &[&qualified, &COLUMNS_TRIGGER]).await?;
     space.columns = serde_json::from_str(found.get(0)).unwrap_or_default();
     space.is_typed = !space.columns.is_empty();
 

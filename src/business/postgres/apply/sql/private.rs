@@ -29,7 +29,6 @@ use consortium_client::unstable::open_changed_record;
 use consortium_crypto::PublicKey;
 use consortium_records::raw_fields;
 use serde::{Deserialize, Serialize};
-use tokio_postgres::types::Type;
 
 use super::names::candidates;
 use super::row::{Row, RowMaker};
@@ -40,6 +39,7 @@ use crate::apply::fault::Trouble;
 use crate::apply::skipped;
 use crate::connect::quoted;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The marks in [`ROWS`] and in the history.
 pub(super) const MARKS: &str = "hidden_fields, breach";
@@ -383,8 +383,7 @@ impl Table<'_> {
     async fn column_names(self, target: &str) -> Result<BTreeSet<String>, Trouble> {
         let ask = "SELECT attname::text FROM pg_attribute
             WHERE attrelid = $1::regclass AND NOT attisdropped";
-        let values = [(&target as _, Type::TEXT)];
-        let rows = self.client.query_typed(ask, &values).await?;
+        let rows = self.client.rows(ask, &[&target]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
@@ -479,10 +478,9 @@ impl Table<'_> {
             "SELECT {digest}, raw, {fields} FROM {target}
             WHERE {condition} AND value IS NULL AND raw IS NOT NULL LIMIT {RAW_ROWS_MAX}"
         );
-        let only_keys = [(&keys as _, Type::BYTEA_ARRAY)];
         let mut digests: Vec<Vec<u8>> = Vec::new();
         let mut raws: Vec<Vec<u8>> = Vec::new();
-        for found in self.client.query_typed(&ask, &only_keys).await? {
+        for found in self.client.rows(&ask, &[&keys]).await? {
             let erasable: Vec<String> = found.get(2);
             if let Some(mut lasting) = raw_fields(found.get::<_, &[u8]>(1)) {
                 lasting.retain(|(name, _)| !erasable.contains(name));
@@ -504,15 +502,10 @@ impl Table<'_> {
             INSERT INTO consortium.wanted (space, stored_key, reference)
             SELECT DISTINCT {space}, stored_key, reference FROM changed WHERE reference IS NOT NULL"
         );
-        let values = [
-            (&keys as _, Type::BYTEA_ARRAY),
-            (&digests as _, Type::BYTEA_ARRAY),
-            (&raws as _, Type::BYTEA_ARRAY),
-        ];
-        self.client.execute_typed(&update, &values).await?;
+        self.client.run(&update, &[&keys, &digests, &raws]).await?;
 
         let remains = format!("{condition} AND reference IS DISTINCT FROM {reference}");
-        skipped::require_none(self.client, target, &remains, &only_keys).await
+        skipped::require_none(self.client, target, &remains, &[&keys]).await
     }
 }
 

@@ -10,11 +10,10 @@ use std::mem;
 use bytes::Bytes;
 use consortium_client::Page;
 use consortium_client::confidential::{Names, is_private};
-use consortium_records::{Entry, Keep, Query, Range, Rules};
+use consortium_records::{Entry, Keep, Rules};
 use futures_util::TryFutureExt;
 use futures_util::future::try_join;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::displaced::Written;
 use super::listing::{Listing, Sweep, not_served};
@@ -27,6 +26,7 @@ use crate::apply::fault::Trouble;
 use crate::apply::skipped;
 use crate::compare::State;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The number of skipped prefixes that `ledger.spaces` names. An owner can close very many.
 const CLOSED_NAMES_MAX: usize = 16;
@@ -121,10 +121,9 @@ impl Reload<'_> {
 
     /// Reads what kind of space has the prefix, if any. Returns the page that shows it.
     async fn describe(self, space: &mut Space, is_empty: bool) -> Result<Page, Halt> {
-        let ledger = &self.plan.ledger;
         let prefix = Bytes::from(space.prefix.clone());
-        let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
-        let page = ledger.page(&query, State::Since(self.floor)).await?;
+        let state = State::Since(self.floor);
+        let page = self.plan.first_space(&space.prefix, state).await?;
         let found = page
             .answer
             .spaces
@@ -147,14 +146,9 @@ impl Reload<'_> {
 
         let mut names = None;
         if is_private(&prefix) {
-            let query = Query::Confidential {
-                key: prefix,
-                reader: None,
-                from: 1,
-                limit: 1,
-            };
-            let answer = ledger.page(&query, State::Since(page.height.0)).await?;
-            names = answer.answer.confidential.map(|found| found.names);
+            let state = State::Since(page.height.0);
+            let found = self.plan.confidential_space(prefix, state).await?;
+            names = found.map(|found| found.names);
         }
 
         let is_hidden = names == Some(Names::Hidden);
@@ -207,11 +201,7 @@ impl Merge<'_> {
     async fn page(&mut self, entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Trouble> {
         let plan = self.reload.plan;
         let table = self.table;
-        let maker = RowMaker {
-            entries: &plan.ledger.entries,
-            space: table.space,
-            has_forgettable: plan.sql.has_forgettable,
-        };
+        let maker = RowMaker::new(plan, table.space);
 
         self.sweep.advance(&entries);
         let mut versions = Vec::with_capacity(entries.len());
@@ -317,8 +307,7 @@ impl Merge<'_> {
         );
 
         let closed = Vec::from_iter(closed.iter().map(|prefix| &prefix[..]));
-        let values = [(&closed as _, Type::BYTEA_ARRAY)];
-        self.table.client.execute_typed(&statement, &values).await?;
+        self.table.client.run(&statement, &[&closed]).await?;
         Ok(())
     }
 }

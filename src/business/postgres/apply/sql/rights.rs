@@ -14,6 +14,7 @@
 use tokio_postgres::Client;
 
 use crate::halt::plain;
+use crate::statements::Statements;
 use crate::{Halt, Report};
 
 /// Fails if our role does not own the objects that it has to protect.
@@ -26,7 +27,7 @@ pub(super) async fn require_ownership(client: &Client) -> Result<(), Halt> {
             WHERE pronamespace = to_regnamespace('ledger') AND prosecdef
                 AND prosrc LIKE '%consortium.request%'
         ) o(name, owner) WHERE NOT pg_has_role(owner, 'USAGE') LIMIT 1";
-    let Some(row) = client.query_typed_opt(ask, &[]).await? else {
+    let Some(row) = client.optional_row(ask, &[]).await? else {
         return Ok(());
     };
 
@@ -56,7 +57,7 @@ pub(super) async fn review(
 
     let mut problems = Vec::new();
     let revoke = "SELECT is_problem, sentence FROM consortium.review_rights()";
-    for row in client.query_typed(revoke, &[]).await? {
+    for row in client.rows(revoke, &[]).await? {
         let sentence = plain(row.get(1));
         if row.get(0) {
             problems.push(sentence);
@@ -67,7 +68,7 @@ pub(super) async fn review(
 
     let ask = "SELECT string_agg(format('%I (%s)', role, reason), ', ' ORDER BY role)
         FROM consortium.writers()";
-    let writers = client.query_typed_one(ask, &[]).await?;
+    let writers = client.row(ask, &[]).await?;
     let writers = plain(writers.get::<_, Option<&str>>(0).unwrap_or_default());
     report.note(&format!("these roles may write to the ledger: {writers}"));
     Ok(problems)

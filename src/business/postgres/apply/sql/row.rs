@@ -15,6 +15,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::state::Space;
 use super::{json, problem_of_read};
 use crate::Halt;
+use crate::apply::Plan;
 use crate::halt::plain;
 
 /// The view `ledger.history_gaps` compares with this text.
@@ -109,7 +110,15 @@ pub(super) struct RowMaker<'a> {
     pub(super) has_forgettable: bool,
 }
 
-impl RowMaker<'_> {
+impl<'a> RowMaker<'a> {
+    pub(super) fn new(plan: &'a Plan<'_>, space: &'a Space) -> Self {
+        Self {
+            entries: &plan.ledger.entries,
+            space,
+            has_forgettable: plan.sql.has_forgettable,
+        }
+    }
+
     /// Returns the row for `stored`. It fails only if a request to the members does.
     pub(super) async fn row(self, stored: Stored) -> Result<Row, Halt> {
         let space = self.space;
@@ -247,12 +256,5 @@ pub(super) fn key_text(key: &[u8]) -> String {
 
 /// Returns `bytes` as PostgreSQL prints a `bytea`.
 fn escaped(bytes: &[u8]) -> String {
-    format!("\\x{}", hex(bytes))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
+    format!("\\x{}", hex::encode(bytes))
 }

@@ -18,7 +18,6 @@ use consortium_records::{Query, RULEBOOK};
 use consortium_rulebook::Rulebook;
 use tokio::time::Instant;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::columns::Column;
 use super::names::candidates;
@@ -33,6 +32,7 @@ use crate::apply::copy::rows_table;
 use crate::apply::fault::Trouble;
 use crate::compare::State;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The most tables that rulebooks can add to one database. Each version can rename every space,
 /// and every commit saves the state of all tables.
@@ -233,10 +233,10 @@ impl<'a> Declarations<'a> {
         for column in after {
             let is_new = before.iter().all(|earlier| earlier.name != column.name);
             if is_new && column.name != column.field.to_lowercase() {
-                self.plan.report.note(&plain(&format!(
+                self.plan.note(&format!(
                     "puts the field {} into the column {} of ledger.{name}",
                     column.field, column.name
-                )));
+                ));
             }
         }
     }
@@ -274,7 +274,7 @@ impl<'a> Declarations<'a> {
             space.is_typed = true;
             space.set_history(self.plan.has_history);
             let note = format!("reloads the space {prefix} into the existing table ledger.{taken}");
-            self.plan.report.note(&plain(&note));
+            self.plan.note(&note);
             saved.tables.insert(taken, space);
             return Ok(None);
         }
@@ -300,7 +300,7 @@ impl<'a> Declarations<'a> {
         space.columns = columns;
 
         let note = format!("keeps the space {prefix} in the new table ledger.{name}");
-        self.plan.report.note(&plain(&note));
+        self.plan.note(&note);
         self.note_column_names(&name, &[], &space.columns);
         saved.tables.insert(name, space);
         Ok(None)
@@ -376,10 +376,9 @@ async fn free_name(client: &Client, saved: &Saved, wanted: &str) -> Result<Strin
 
     for name in candidates(wanted) {
         let table = rows_table(&name);
-        let names = [(&name as _, Type::TEXT), (&table as _, Type::TEXT)];
         if !state::RESERVED.contains(&&name[..])
             && !saved.tables.contains_key(&name)
-            && client.execute_typed(ask, &names).await? == 0
+            && client.run(ask, &[&name, &table]).await? == 0
         {
             return Ok(name);
         }

@@ -7,7 +7,6 @@ use consortium_tables::NAME_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::columns::Column;
 use super::private::Marks;
@@ -15,6 +14,7 @@ use crate::Halt;
 use crate::apply::restored;
 use crate::apply::state::has_table;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The names that the schema `ledger` uses for itself.
 pub(super) const RESERVED: [&str; 6] = [
@@ -235,7 +235,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Saved>, Halt> {
     }
 
     let ask = "SELECT state::text FROM consortium.spaces";
-    let Some(row) = client.query_typed_opt(ask, &[]).await? else {
+    let Some(row) = client.optional_row(ask, &[]).await? else {
         return Err(restored::incomplete("spaces"));
     };
     serde_json::from_str(row.get(0)).map(Some).map_err(|why| {
@@ -253,20 +253,20 @@ pub(super) async fn problems(client: &Client) -> Result<Vec<String>, Halt> {
                 SELECT s.state -> 'tables' -> name ->> 'undeclared_problem'
                 FROM consortium.spaces s)
         ORDER BY name";
-    let rows = client.query_typed(ask, &[]).await?;
+    let rows = client.rows(ask, &[]).await?;
     Ok(rows.iter().map(|row| plain(row.get(0))).collect())
 }
 
 /// Returns the problem of each table that `ledger.spaces` calls incomplete.
 pub(super) async fn incomplete_tables(client: &Client) -> Result<BTreeMap<String, String>, Halt> {
     let ask = "SELECT name, coalesce(problem, '') FROM ledger.spaces WHERE state = 'incomplete'";
-    let rows = client.query_typed(ask, &[]).await?;
+    let rows = client.rows(ask, &[]).await?;
     Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
 pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT FROM pg_namespace WHERE nspname = 'ledger'";
-    if client.execute_typed(ask, &[]).await? > 0 {
+    if client.run(ask, &[]).await? > 0 {
         return Err(Halt::stop(
             "this database already has a schema 'ledger', which the tables of spaces and the \
              outbox need",
@@ -330,7 +330,7 @@ impl Saved {
         let save = "INSERT INTO consortium.spaces VALUES (true, $1::jsonb)
             ON CONFLICT (is_one) DO UPDATE SET state = excluded.state
             WHERE spaces.state <> excluded.state";
-        client.execute_typed(save, &[(&json, Type::TEXT)]).await?;
+        client.run(save, &[&json]).await?;
         Ok(())
     }
 }

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 use consortium_client::entries::Breach;
 use futures_util::future::join3;
 use postgres_protocol::escape::escape_literal;
-use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
 use super::columns::is_outdated;
@@ -22,11 +21,12 @@ use super::state::Space;
 use crate::Halt;
 use crate::apply::alter::{is_copy, is_referenced};
 use crate::apply::copy::with_suffix;
-use crate::apply::fault::{Fault, Trouble, is_conflict, summary, without_values};
+use crate::apply::fault::{Fault, Trouble, is_conflict, isolate, summary, without_values};
 use crate::apply::front::Front;
 use crate::apply::skipped;
 use crate::connect::quoted;
 use crate::halt::plain;
+use crate::statements::{Statements, Values};
 
 /// The columns that a space's table and the history have in common.
 pub(super) const COLUMNS: &str =
@@ -122,7 +122,7 @@ impl<'a> Table<'a> {
 
     pub(super) async fn is_empty(self) -> Result<bool, Trouble> {
         let ask = format!("SELECT FROM {} LIMIT 1", self.qualified());
-        Ok(self.client.execute_typed(&ask, &[]).await? == 0)
+        Ok(self.client.run(&ask, &[]).await? == 0)
     }
 
     /// Returns the quoted name of our index for `column`. The name of a space's table has no slash,
@@ -169,24 +169,13 @@ impl<'a> Table<'a> {
         self,
         work: impl Future<Output = Result<T, Trouble>>,
     ) -> Result<Result<T, Fault>, Halt> {
-        self.client.batch_execute("SAVEPOINT space").await?;
-        let fault = match Box::pin(work).await {
-            Ok(done) => {
-                self.client.batch_execute("RELEASE space").await?;
-                return Ok(Ok(done));
-            }
-            Err(Trouble::Halt(halt)) => return Err(halt),
-            Err(Trouble::Fault(fault)) => fault.without_detail(),
-        };
-
-        let undo = "ROLLBACK TO space; RELEASE space";
-        self.client.batch_execute(undo).await?;
-        if !self.exists().await? {
+        let result = isolate(self.client, work).await?;
+        if result.is_err() && !self.exists().await? {
             // The next round creates the table again.
             let why = format!("the table ledger.{} has been dropped", self.name);
             return Err(Halt::Passing(plain(&why)));
         }
-        Ok(Err(fault))
+        Ok(result.map_err(Fault::without_detail))
     }
 
     /// Applies puts and deletions in order. If `are_new`, the table has none of their keys. Call
@@ -297,13 +286,9 @@ impl<'a> Table<'a> {
         let stored_keys = Vec::from_iter(rows.iter().map(|row| &row.stored_key[..]));
         let kept = if self.space.is_hidden { kept } else { &[] };
         let kept = Vec::from_iter(kept.iter().map(|row| &row.key));
-        let values = [
-            (&keys as _, Type::TEXT_ARRAY),
-            (&stored_keys as _, Type::BYTEA_ARRAY),
-            (&kept as _, Type::TEXT_ARRAY),
-        ];
 
-        self.delete_where(&table, &condition, &values).await
+        self.delete_where(&table, &condition, &[&keys, &stored_keys, &kept])
+            .await
     }
 
     /// Deletes all rows of `target` that meet `condition`.
@@ -311,10 +296,10 @@ impl<'a> Table<'a> {
         self,
         target: &str,
         condition: &str,
-        values: &[(&(dyn ToSql + Sync), Type)],
+        values: Values<'_>,
     ) -> Result<(), Trouble> {
         let delete = format!("DELETE FROM {target} WHERE {condition}");
-        self.client.execute_typed(&delete, values).await?;
+        self.client.run(&delete, values).await?;
         skipped::require_none(self.client, target, condition, values).await
     }
 
@@ -517,16 +502,12 @@ impl<'a> Table<'a> {
             WHERE {condition}"
         );
 
-        let values = [
-            (&why as _, Type::TEXT),
-            (&keys as _, Type::BYTEA_ARRAY),
-            (&reference as _, Type::TEXT),
-        ];
-        self.client.execute_typed(&update, &values).await?;
+        let values: Values<'_> = &[&why, &keys, &reference];
+        self.client.run(&update, values).await?;
 
         let remains =
             format!("{condition} AND (num_nonnulls(value, raw, reference) > 0 OR key <> {key})");
-        skipped::require_none(self.client, target, &remains, &values).await
+        skipped::require_none(self.client, target, &remains, values).await
     }
 }
 
@@ -559,20 +540,20 @@ pub(super) async fn query(
     let hidden_fields = column(rows, |row| row.hidden_fields.as_deref());
     let breaches = column(rows, |row| row.breach.as_deref());
 
-    let values = [
-        (&keys as _, Type::TEXT_ARRAY),
-        (&stored_keys as _, Type::BYTEA_ARRAY),
-        (&raws as _, Type::BYTEA_ARRAY),
-        (&problems as _, Type::TEXT_ARRAY),
-        (&references as _, Type::TEXT_ARRAY),
-        (&signers as _, Type::TEXT_ARRAY),
-        (&heights as _, Type::INT8_ARRAY),
-        (&times as _, Type::INT8_ARRAY),
-        (&deletions as _, Type::BOOL_ARRAY),
-        (&hidden_fields as _, Type::TEXT_ARRAY),
-        (&breaches as _, Type::TEXT_ARRAY),
+    let values: Values<'_> = &[
+        &keys,
+        &stored_keys,
+        &raws,
+        &problems,
+        &references,
+        &signers,
+        &heights,
+        &times,
+        &deletions,
+        &hidden_fields,
+        &breaches,
     ];
-    client.query_typed(statement, &values).await
+    client.rows(statement, values).await
 }
 
 /// Returns why `error` rejects a row, or fails if the row is not the cause.

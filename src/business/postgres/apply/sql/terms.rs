@@ -10,11 +10,11 @@ use consortium_client::entries::{Hidden, HiddenField};
 use consortium_records::{Condition, FieldSet, Transaction, Update};
 use serde_json::Value;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::json;
-use super::row::{as_text, hex, key_text};
+use super::row::{as_text, key_text};
 use crate::Halt;
+use crate::statements::{Statements, Values};
 
 /// The most that the sets of an agreement may take as rows. A small proposal can repeat 64 KiB of
 /// fields for thousands of keys, but the ledger executes at most 2 MiB of them and 1 MiB of keys.
@@ -104,8 +104,7 @@ pub(super) async fn has_room(
         HAVING sum({ROW_BYTES} + octet_length(c.key) + 2 * coalesce(octet_length(c.raw), 0))
             + {needed_bytes} > {OPEN_BYTES_MAX}"
     );
-    let values = [(&id as _, Type::TEXT), (&proposer as _, Type::TEXT)];
-    Ok(client.execute_typed(&ask, &values).await? == 0)
+    Ok(client.run(&ask, &[&id, &proposer]).await? == 0)
 }
 
 /// Runs a statement that reads [`TERMS`], and returns whether it has found or changed a row.
@@ -142,16 +141,8 @@ pub(super) async fn execute_with_terms(
         problems.push(checked.and_then(Result::err).or(hidden.map(String::as_str)));
     }
 
-    let values = [
-        (&id as _, Type::TEXT),
-        (&operations as _, Type::TEXT_ARRAY),
-        (&keys as _, Type::TEXT_ARRAY),
-        (&texts as _, Type::TEXT_ARRAY),
-        (&raws as _, Type::BYTEA_ARRAY),
-        (&versions as _, Type::TEXT_ARRAY),
-        (&problems as _, Type::TEXT_ARRAY),
-    ];
-    Ok(client.execute_typed(statement, &values).await? > 0)
+    let values: Values<'_> = &[&id, &operations, &keys, &texts, &raws, &versions, &problems];
+    Ok(client.run(statement, values).await? > 0)
 }
 
 /// Returns all conditions, and then all changes.
@@ -248,7 +239,7 @@ impl JsonWriter {
     fn string(&self, bytes: &[u8]) -> String {
         match as_text(bytes) {
             Some(text) if self.is_text => Value::from(text).to_string(),
-            _ => format!("\"{}\"", hex(bytes)),
+            _ => format!("\"{}\"", hex::encode(bytes)),
         }
     }
 

@@ -7,7 +7,6 @@ use consortium_health::{Reading, Task};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::state::{self, Condition};
 use super::{Signals, UPKEEP_TASKS, fetch, outbox, rights};
@@ -17,6 +16,7 @@ use crate::apply::state::has_table;
 use crate::connect::{Access, session};
 use crate::halt::plain;
 use crate::lag::LOOK_EVERY;
+use crate::statements::Statements;
 
 /// The pauses before a task beside the writer starts again after an error.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
@@ -129,7 +129,7 @@ async fn watch(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, 
         problems.extend(state::problems(client).await?);
 
         if has_outbox {
-            let found = client.query_typed_one(&ask, &[]).await?;
+            let found = client.row(&ask, &[]).await?;
             record_oldest_request(plan, found.get(0));
             if found.get(1) {
                 problems.push(
@@ -176,8 +176,7 @@ async fn clean(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<!, 
     loop {
         plan.report.record(Task::Clean, Reading::Expected);
         client.batch_execute(agreements).await?;
-        let values = [(&seconds as _, Type::FLOAT8)];
-        while has_outbox && client.execute_typed(requests, &values).await? > 0 {
+        while has_outbox && client.run(requests, &[&seconds]).await? > 0 {
             plan.report.record(Task::Clean, Reading::Settled);
         }
         plan.report.record(Task::Clean, Reading::Ended);

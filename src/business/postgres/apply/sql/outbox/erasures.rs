@@ -10,7 +10,6 @@ use consortium_client::entries::Entries;
 use consortium_health::{Reading, Task};
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
 use super::entries;
@@ -19,6 +18,7 @@ use crate::Halt;
 use crate::apply::Plan;
 use crate::apply::sql::Signals;
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The pause before a failed check is repeated, and between queries if nothing wakes the task.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ pub(in crate::apply::sql) async fn check_erasures(
         SELECT pg_notify('ledger', 'outbox')";
 
     loop {
-        let rows = client.query_typed(ask, &[]).await?;
+        let rows = client.rows(ask, &[]).await?;
         if rows.is_empty() {
             plan.report.record(Task::CheckErasures, Reading::Drained);
         }
@@ -60,12 +60,7 @@ pub(in crate::apply::sql) async fn check_erasures(
 
             let sequence = row.get::<_, i64>(0);
             let code = caveat.as_ref().map(|_| "partial");
-            let values = [
-                (&sequence as _, Type::INT8),
-                (&code as _, Type::TEXT),
-                (&caveat as _, Type::TEXT),
-            ];
-            client.execute_typed(settle, &values).await?;
+            client.run(settle, &[&sequence, &code, &caveat]).await?;
             has_settled = true;
         }
 

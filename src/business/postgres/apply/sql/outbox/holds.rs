@@ -19,7 +19,6 @@ use consortium_client::confidential::ConfidentialError;
 use tokio::time::Instant;
 
 use crate::apply::SqlOptions;
-use crate::apply::sql::row::hex;
 use crate::halt::plain;
 
 /// The pause before the held requests are tried again, which takes a few reads for each space.
@@ -152,7 +151,7 @@ fn trust_command(prefix: &[u8], options: &SqlOptions) -> String {
     let quoted = |text: &str| shlex::try_quote(text).unwrap_or_default().into_owned();
     let prefix = match str::from_utf8(prefix) {
         Ok(text) if !text.contains(char::is_control) => quoted(text),
-        Ok(_) | Err(_) => format!("--hex {}", hex(prefix)),
+        Ok(_) | Err(_) => format!("--hex {}", hex::encode(prefix)),
     };
 
     let user = quoted(&whoami::username().unwrap_or_else(|_| "USER".into()));

@@ -42,7 +42,6 @@ use consortium_client::unstable::has_lost_race;
 use consortium_client::{Keystore, Page};
 use consortium_records::{Operation, Records, Update};
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use self::announcement::Identity;
 pub(super) use self::erasures::check_erasures;
@@ -55,6 +54,7 @@ use crate::apply::history::Restore;
 use crate::apply::state::has_table;
 use crate::apply::{Plan, migrate};
 use crate::halt::plain;
+use crate::statements::{Statements, Values};
 
 /// The lowest bits of a sequence number, which count how often the request was prepared again.
 const ATTEMPT_MASK: u64 = 3;
@@ -150,7 +150,7 @@ impl Outbox {
         let exists = has_table(client, "outbox").await?;
         let genesis = genesis(plan)?;
         let window = Window::of(genesis.parameters.expiry_blocks_max);
-        let chain = plan.ledger.rules.chain().to_string();
+        let chain = plan.chain();
 
         if !exists {
             let Some(keyring) = keyring else {
@@ -168,9 +168,7 @@ impl Outbox {
         let mut outbox = Self::load(client, now, member).await?;
 
         if let Some(restore) = Restore::of(plan) {
-            let height = restore.height.cast_signed();
-            let values = [(&chain as _, Type::TEXT), (&height as _, Type::INT8)];
-            client.execute_typed(LOSE, &values).await?;
+            client.run(LOSE, &[&chain, &restore.height]).await?;
         }
 
         // A request that was signed for another ledger cannot execute here, but may have executed
@@ -182,9 +180,7 @@ impl Outbox {
                 height = CASE WHEN executed IS NULL THEN height ELSE 0 END
                 WHERE EXISTS (TABLE changed))
             TABLE changed";
-        let blocks = window.0.cast_signed();
-        let values = [(&chain as _, Type::TEXT), (&blocks as _, Type::INT8)];
-        if client.execute_typed(adopt, &values).await? > 0 {
+        if client.run(adopt, &[&chain, &window.0]).await? > 0 {
             outbox.window = window;
             outbox.former_until = 0;
             outbox.skip_to(now);
@@ -204,9 +200,7 @@ impl Outbox {
         let open = "UPDATE consortium.outbox SET opened_at = $1
             RETURNING next, height, window_blocks, uuid_send(identity), former_until, key,
                 former_keys";
-        let opened_at = now.sequence.cast_signed();
-        let values = [(&opened_at as _, Type::INT8)];
-        let row = client.query_typed_one(open, &values).await?;
+        let row = client.row(open, &[&now.sequence]).await?;
 
         let number = |index: usize| row.get::<_, i64>(index).cast_unsigned();
         Ok(Self {
@@ -252,13 +246,9 @@ impl Outbox {
     async fn write_keys(&self, client: &Client) -> Result<(), Halt> {
         let update = "UPDATE consortium.outbox SET key = $1, former_keys = $2, former_until = $3,
             fence = $3";
-        let end = self.former_until.cast_signed();
-        let values = [
-            (&self.key as _, Type::BYTEA),
-            (&self.former_keys as _, Type::BYTEA_ARRAY),
-            (&end as _, Type::INT8),
-        ];
-        client.execute_typed(update, &values).await?;
+        client
+            .run(update, &[&self.key, &self.former_keys, &self.former_until])
+            .await?;
         Ok(())
     }
 
@@ -351,19 +341,11 @@ impl Outbox {
         ];
         let expiry = self.window.end_after(self.height).cast_signed();
         for (why, sequences) in doubts.into_iter().flatten() {
-            let values = [
-                (&why as _, Type::TEXT),
-                (&expiry as _, Type::INT8),
-                (&sequences as _, Type::INT8_ARRAY),
-            ];
-            has_changed |= client.execute_typed(DOUBT, &values).await? > 0;
+            has_changed |= client.run(DOUBT, &[&why, &expiry, &sequences]).await? > 0;
         }
 
         let save = "UPDATE consortium.outbox SET next = $1, height = $2";
-        let next = self.next.cast_signed();
-        let height = self.height.cast_signed();
-        let values = [(&next as _, Type::INT8), (&height as _, Type::INT8)];
-        client.execute_typed(save, &values).await?;
+        client.run(save, &[&self.next, &self.height]).await?;
 
         self.saved_height = self.height;
         Ok(has_changed)
@@ -438,11 +420,7 @@ async fn complete_keys(client: &Client, created: Vec<(i64, String)>) -> Result<(
     let update = "UPDATE consortium.requests r SET key = c.key FROM unnest($1, $2) c(sequence, key)
         WHERE r.sequence = c.sequence AND r.key <> c.key AND starts_with(c.key, r.key)";
     let (sequences, keys): (Vec<_>, Vec<_>) = created.into_iter().unzip();
-    let values = [
-        (&sequences as _, Type::INT8_ARRAY),
-        (&keys as _, Type::TEXT_ARRAY),
-    ];
-    client.execute_typed(update, &values).await?;
+    client.run(update, &[&sequences, &keys]).await?;
     Ok(())
 }
 
@@ -462,17 +440,10 @@ async fn settle(
     let expiries = Vec::from_iter(expiries.map(u64::cast_signed));
     let executed = Vec::from_iter(all().map(|outcome| &outcome.executed));
 
-    let values = [
-        (&sequences as _, Type::INT8_ARRAY),
-        (&states as _, Type::TEXT_ARRAY),
-        (&attempts as _, Type::INT8_ARRAY),
-        (&codes as _, Type::TEXT_ARRAY),
-        (&messages as _, Type::TEXT_ARRAY),
-        (&heights as _, Type::INT8_ARRAY),
-        (&expiries as _, Type::INT8_ARRAY),
-        (&executed as _, Type::BYTEA_ARRAY),
+    let values: Values<'_> = &[
+        &sequences, &states, &attempts, &codes, &messages, &heights, &expiries, &executed,
     ];
-    client.execute_typed(SETTLE, &values).await?;
+    client.run(SETTLE, values).await?;
 
     let mut created = Vec::new();
     for (sequence, outcome) in outcomes {
@@ -493,18 +464,9 @@ async fn create(
 
     let insert = "INSERT INTO consortium.outbox (chain, next, height, window_blocks, key)
         VALUES ($1, $2, $3, $4, $5)";
-    let next = now.sequence.cast_signed();
-    let height = now.height.0.cast_signed();
-    let blocks = window.0.cast_signed();
     let key = keyring.client().public().as_bytes().to_vec();
-    let values = [
-        (&chain as _, Type::TEXT),
-        (&next as _, Type::INT8),
-        (&height as _, Type::INT8),
-        (&blocks as _, Type::INT8),
-        (&key as _, Type::BYTEA),
-    ];
-    client.execute_typed(insert, &values).await?;
+    let values: Values<'_> = &[&chain, &now.sequence, &now.height.0, &window.0, &key];
+    client.run(insert, values).await?;
     Ok(())
 }
 
@@ -536,13 +498,8 @@ pub(super) async fn set_prefixes(
                 UNION SELECT earlier FROM unnest(prefixes) earlier WHERE $3 AND earlier <> ALL ($4)
                 ORDER BY 1)
         RETURNING is_strict";
-    let values = [
-        (&prefixes as _, Type::TEXT_ARRAY),
-        (&becomes_strict as _, Type::BOOL),
-        (&keeps_earlier as _, Type::BOOL),
-        (&dropped as _, Type::TEXT_ARRAY),
-    ];
-    Ok(client.query_typed_one(update, &values).await?.get(0))
+    let values: Values<'_> = &[&prefixes, &becomes_strict, &keeps_earlier, &dropped];
+    Ok(client.row(update, values).await?.get(0))
 }
 
 /// Returns entries that sign with the key of the outbox, and that have forgettable values.

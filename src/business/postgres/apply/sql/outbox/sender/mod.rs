@@ -28,7 +28,6 @@ use consortium_client::entries::Entries;
 use consortium_client::unstable::has_lost_race;
 use consortium_health::{Reading, Task};
 use tokio::time::sleep;
-use tokio_postgres::types::Type;
 
 use self::prepare::Prepared;
 use super::announcement::Identity;
@@ -42,6 +41,7 @@ use crate::apply::rows::BATCH_BYTES_MAX;
 use crate::apply::sql::{Signals, present, upkeep};
 use crate::connect::{Access, Session, session};
 use crate::halt::plain;
+use crate::statements::Statements;
 
 /// The table of requests grows and empties faster than its statistics follow, so the planner
 /// must be kept to the indexes. For the same reason, `state || ''` makes it use the primary key.
@@ -153,9 +153,8 @@ impl<'a> Sender<'a> {
     /// Makes blocks until the signatures of the previous key have expired, if there are any.
     async fn pass_fence(&self) -> Result<(), Halt> {
         let ask = "SELECT fence FROM consortium.outbox WHERE height < fence AND chain = $1";
-        let chain = self.plan.ledger.rules.chain().to_string();
-        let values = [(&chain as _, Type::TEXT)];
-        let Some(row) = self.client.query_typed_opt(ask, &values).await? else {
+        let chain = self.plan.chain();
+        let Some(row) = self.client.optional_row(ask, &[&chain]).await? else {
             return Ok(());
         };
 
@@ -196,15 +195,14 @@ impl<'a> Sender<'a> {
                 AND executed IS NULL
             ORDER BY number"
         );
-        let values = [(&sequences as _, Type::INT8_ARRAY)];
-        let rows = self.client.query_typed(&ask, &values).await?;
+        let rows = self.client.rows(&ask, &[&sequences]).await?;
         let Some(first) = rows.first() else {
             return Ok(Next::Nothing);
         };
 
         // After a failover, this session can reach a database that the writer has not opened yet.
         if first.get::<_, &[u8]>("signer") != self.keyring.client().public().as_bytes()
-            || first.get::<_, &str>("chain") != self.plan.ledger.rules.chain().to_string()
+            || first.get::<_, &str>("chain") != self.plan.chain()
         {
             return Err(Halt::passing("the outbox has another key or ledger"));
         }
@@ -273,10 +271,7 @@ impl<'a> Sender<'a> {
             ) r ORDER BY number LIMIT $1";
         let skipped = self.executed.len() + self.holds.len();
         let limit = UNSETTLED_MAX.min(skipped + BATCH_MAX) as i64;
-        let rows = self
-            .client
-            .query_typed(ask, &[(&limit, Type::INT8)])
-            .await?;
+        let rows = self.client.rows(ask, &[&limit]).await?;
 
         let before = mem::take(&mut self.executed);
         let mut chosen = Vec::new();
@@ -456,8 +451,7 @@ impl<'a> Sender<'a> {
                 AND executed IS NULL LIMIT 1";
         loop {
             sleep(RECHECK).await;
-            let values = [(&names as _, Type::INT8_ARRAY)];
-            if self.client.execute_typed(ask, &values).await? == 0 {
+            if self.client.run(ask, &[&names]).await? == 0 {
                 self.plan.report.record(Task::Send, Reading::Settled);
                 return Ok(());
             }

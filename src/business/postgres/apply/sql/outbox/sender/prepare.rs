@@ -5,7 +5,6 @@ use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, PreparedWrite};
 use consortium_client::entries::{self, Content, Unreadable};
 use consortium_records::unstable::is_total_key;
-use tokio_postgres::types::Type;
 
 use super::Sender;
 use crate::Halt;
@@ -14,6 +13,7 @@ use crate::apply::sql::outbox::request::{
     Request, Status, Unsent, UnsentReason, empty_operation, refused, transaction_of,
 };
 use crate::apply::sql::{json, problem_of_read};
+use crate::statements::Statements;
 
 /// What to do with a request now.
 pub(super) enum Prepared {
@@ -112,12 +112,9 @@ impl Sender<'_> {
         let update = "UPDATE consortium.requests SET code = $2, message = $3
             WHERE sequence = $1 AND state || '' = 'pending' AND executed IS NULL
                 AND code IS DISTINCT FROM 'cancelled'";
-        let values = [
-            (&request.sequence as _, Type::INT8),
-            (&code as _, Type::TEXT),
-            (&message as _, Type::TEXT),
-        ];
-        self.client.execute_typed(update, &values).await?;
+        self.client
+            .run(update, &[&request.sequence, &code, &message])
+            .await?;
         Ok(())
     }
 
@@ -200,8 +197,7 @@ impl Sender<'_> {
             AND id IS NOT NULL AND number < $1 AND (key = $2) IS NOT FALSE
             AND code IS DISTINCT FROM 'waiting' LIMIT 1";
         let key = request.key();
-        let values = [(&request.number as _, Type::INT8), (&key as _, Type::TEXT)];
-        Ok(self.client.execute_typed(ask, &values).await? > 0)
+        Ok(self.client.run(ask, &[&request.number, &key]).await? > 0)
     }
 
     /// Returns the text that the key of `request` has now if that is the same JSON value as
@@ -230,8 +226,7 @@ impl Sender<'_> {
         };
 
         let ask = "SELECT WHERE $1::jsonb = $2::jsonb";
-        let values = [(&stored as _, Type::TEXT), (&expected as _, Type::TEXT)];
-        let equal = self.client.execute_typed(ask, &values).await;
+        let equal = self.client.run(ask, &[&stored, &expected]).await;
         let is_equal = equal.map_err(|error| Unsent::Failed(error.into()))? > 0;
         Ok(if is_equal { stored.into() } else { expected })
     }
