@@ -137,12 +137,9 @@ impl Command {
     pub(crate) fn conduct(&self) -> Conduct<'_> {
         use RecordsCommand::{Diff, History, List};
 
-        let writes_csv = matches!(
-            self,
-            Self::Tail(_) | Self::Records(List { .. } | History { .. })
-        );
+        let writes_csv = matches!(self, Self::Tail(_) | Self::Records(List(_) | History(_)));
         let mut conduct = Conduct {
-            is_listing: writes_csv || matches!(self, Self::Records(Diff { .. })),
+            is_listing: writes_csv || matches!(self, Self::Records(Diff(_))),
             writes_csv,
             // A desk reaches the members like any other client.
             has_own_user: matches!(self, Self::Desk(args) if !args.acts_for_member()),

@@ -94,14 +94,11 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
 
             if !is_private(&key) && source.may_have_private_fields(&key).await {
                 let fields = Vec::from_iter(fields.iter().map(String::as_str));
-                let what = if *with_inputs {
-                    Disclose::WithInputs(&fields)
-                } else {
-                    Disclose::Fields(&fields)
+                let what = Disclose {
+                    fields: &fields,
+                    has_inputs: *with_inputs,
                 };
-                if record_proof::write(&reader, &key, *version, what, neighbours.choice(), proof)
-                    .await?
-                {
+                if record_proof::write(&reader, &key, *version, what, *neighbours, proof).await? {
                     return Ok(());
                 }
                 return Err(nothing_to_disclose(&key));
@@ -125,8 +122,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             }
 
             let entries = reader.entries.with_neighbours(neighbours.choice());
-            let file = entries.disclose(&key, *version).await;
-            let file = file.map_err(|error| reader.failure(error))?;
+            let file = reader.explain(entries.disclose(&key, *version).await)?;
             packaged::write_secret_file(proof, file.to_json())?;
 
             say(format!(

@@ -13,13 +13,14 @@ use consortium_cli::shared::membership::folders;
 use consortium_cli::shared::membership::vote::{Preview, print_no_effect, print_vote};
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::Common;
-use consortium_cli::shell::output::{Output, confirm, say};
+use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::target::Targets;
 use consortium_membership::register::{Act, Operation, ShareChange};
 use consortium_procedures::votes;
 use serde_json::json;
 
 use crate::shared::effects;
+use crate::shared::explain::ask;
 use crate::shared::quota::share_effects;
 
 /// Opens a ballot on `operation` as the member in `--dir`. In a `dev` ledger, all members vote in
@@ -101,14 +102,7 @@ fn review(effect: Result<Option<Effect>, impl Display>) -> Result<Option<Effect>
         )),
     }
 
-    if !confirm("Vote for this?") {
-        let next = "repeat the command and answer y to cast the vote";
-        return Err(Failure::refused(
-            ErrorName::NotConfirmed,
-            "no vote was cast",
-            next,
-        ));
-    }
+    ask("Vote for this?", "no vote was cast", "cast the vote")?;
     Ok(effect.unwrap_or_default())
 }
 

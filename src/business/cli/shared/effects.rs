@@ -13,6 +13,7 @@ use consortium_records::is_for_fields;
 use serde_json::{Value, json};
 
 use crate::shared::closing::subject;
+use crate::shared::text::{counted, joined};
 
 /// The number of spaces, agreements or books that the text names of each. JSON has them all.
 const NAMED_MAX: usize = 10;
@@ -24,7 +25,7 @@ pub(crate) fn show(effect: &Effect) {
 
 /// Describes `effect` in one line.
 pub(crate) fn summary(effect: &Effect) -> String {
-    let entries = counted(effect, &effect.entries);
+    let entries = amount_of(effect, &effect.entries);
     let mut text = match &effect.subject {
         Subject::Closing(prefix) => match subject::of_companion(prefix) {
             Some(companion) => format!("freezes {companion}"),
@@ -38,7 +39,7 @@ pub(crate) fn summary(effect: &Effect) -> String {
             terminal::word(prefix)
         ),
         Subject::Account(_) => {
-            let spaces = number(effect.spaces.len() as u64, "space", "spaces");
+            let spaces = counted(effect.spaces.len(), "space");
             format!("removes {spaces} and {entries}")
         }
         Subject::History(prefix) => format!(
@@ -49,8 +50,7 @@ pub(crate) fn summary(effect: &Effect) -> String {
     };
 
     if !effect.erased_books.is_empty() {
-        let count = effect.erased_books.len() as u64;
-        let books = number(count, "closed book", "closed books");
+        let books = counted(effect.erased_books.len(), "closed book");
         text += &format!(", and erases values from {books}");
     }
     text
@@ -121,7 +121,7 @@ fn findings(effect: &Effect) -> Vec<String> {
     if effect.erased.total() > 0 {
         lines.push(format!(
             "It erases from every company's archive: {}.",
-            counted(effect, &effect.erased)
+            amount_of(effect, &effect.erased)
         ));
     }
     if !effect.erased_books.is_empty() {
@@ -219,12 +219,9 @@ fn account_findings(effect: &Effect) -> Vec<String> {
 }
 
 /// Returns a phrase such as `3 records (2 by alice, 1 by bob)`.
-fn counted(effect: &Effect, tally: &Tally) -> String {
-    let amount = if matches!(effect.subject, Subject::Values(_)) {
-        number(tally.total(), "value", "values")
-    } else {
-        number(tally.total(), "record", "records")
-    };
+fn amount_of(effect: &Effect, tally: &Tally) -> String {
+    let is_values = matches!(effect.subject, Subject::Values(_));
+    let amount = counted(tally.total(), if is_values { "value" } else { "record" });
     let bound = if effect.has_all_entries() {
         ""
     } else {
@@ -258,13 +255,9 @@ fn book_words(book: &ErasedBook) -> String {
 
     format!(
         "{prefix} ({}, in a space whose writers are {})",
-        number(book.dropped_keys, "key", "keys"),
+        counted(book.dropped_keys, "key"),
         some_of(book.writers.iter().map(ToString::to_string))
     )
-}
-
-fn number(count: u64, one: &str, several: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { several })
 }
 
 fn prefixes<'a>(all: impl IntoIterator<Item = &'a Bytes, IntoIter: ExactSizeIterator>) -> String {
@@ -274,7 +267,7 @@ fn prefixes<'a>(all: impl IntoIterator<Item = &'a Bytes, IntoIter: ExactSizeIter
 /// Joins the first [`NAMED_MAX`] items, and counts the others.
 fn some_of(items: impl ExactSizeIterator<Item = String>) -> String {
     let others = items.len().saturating_sub(NAMED_MAX);
-    let named = Vec::from_iter(items.take(NAMED_MAX)).join(", ");
+    let named = joined(items.take(NAMED_MAX), ", ");
     if others == 0 {
         return named;
     }

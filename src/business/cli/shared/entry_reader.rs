@@ -98,32 +98,23 @@ impl ReadAs {
         genesis: Option<&Genesis>,
         prefix: &[u8],
     ) -> Result<Option<SecretKey>, Failure> {
-        if self.name().is_none() || !self.concerns(prefix) {
+        if !self.concerns(prefix) {
             return Ok(None);
         }
         self.load(common, genesis, prefix)
     }
 
-    /// Like [`ReadAs::secret`], for following changes. Any space can get private fields later on.
-    pub(crate) fn secret_for_changes(
-        &self,
-        common: &Common,
-        genesis: &Genesis,
-        prefix: &[u8],
-    ) -> Result<Option<SecretKey>, Failure> {
-        match self.name() {
-            Some(_) => self.load(common, Some(genesis), prefix),
-            None => Ok(None),
-        }
-    }
-
-    /// Like [`ReadAs::secret`], for a caller that knows that a key is named and needed.
-    fn load(
+    /// Like [`ReadAs::secret`], even if `prefix` has nothing secret. It may get private fields.
+    pub(crate) fn load(
         &self,
         common: &Common,
         genesis: Option<&Genesis>,
         prefix: &[u8],
     ) -> Result<Option<SecretKey>, Failure> {
+        if self.name().is_none() {
+            return Ok(None);
+        }
+
         let secret = if genesis.is_some() {
             self.signing().secret(common)
         } else {
@@ -211,14 +202,24 @@ pub(crate) struct EntryReader<'a> {
 }
 
 impl EntryReader<'_> {
+    pub(crate) fn entries_at(&self, at: Option<Moment>) -> Entries {
+        match at {
+            Some(moment) => self.entries.at(moment),
+            None => self.entries.clone(),
+        }
+    }
+
+    pub(crate) fn explain<T>(&self, result: Result<T, Error>) -> Result<T, Failure> {
+        result.map_err(|error| self.failure(error))
+    }
+
     /// Reads the first page of `query`.
     pub(crate) async fn query(
         &self,
         query: Query,
         options: QueryOptions,
     ) -> Result<Listing, Failure> {
-        let pages = self.entries.query(query, options).await;
-        let pages = pages.map_err(|error| self.failure(error))?;
+        let pages = self.explain(self.entries.query(query, options).await)?;
         self.source.note_state(pages.page());
         self.source.note_inherited(pages.page());
         Ok(pages)
@@ -259,8 +260,7 @@ impl EntryReader<'_> {
         stored: Bytes,
         height: Height,
     ) -> Result<Bytes, Failure> {
-        let entry = self.entries.open(key, &stored, None, height).await;
-        let entry = entry.map_err(|error| self.failure(error))?;
+        let entry = self.explain(self.entries.open(key, &stored, None, height).await)?;
         if let Content::Value(value) = entry.content {
             return Ok(value);
         }
@@ -273,14 +273,12 @@ impl EntryReader<'_> {
     }
 
     pub(crate) async fn confidential_prefix(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
-        let prefix = self.entries.confidential_prefix(key).await;
-        prefix.map_err(|error| self.failure(error))
+        self.explain(self.entries.confidential_prefix(key).await)
     }
 
     /// Returns the part of `prefix` that the members may see.
     pub(crate) async fn public_prefix(&self, prefix: &Bytes) -> Result<Bytes, Failure> {
-        let public = self.entries.public_prefix(prefix).await;
-        public.map_err(|error| self.failure(error))
+        self.explain(self.entries.public_prefix(prefix).await)
     }
 
     /// Fails if the first key of `range` is a hidden name that would be sent to the members. A
@@ -312,8 +310,7 @@ impl EntryReader<'_> {
         mut event: Event,
         prefix: &[u8],
     ) -> Result<Option<Event>, Failure> {
-        let opened = self.entries.open_event(&mut event, prefix).await;
-        let Some(errors) = opened.map_err(|error| self.failure(error))? else {
+        let Some(errors) = self.explain(self.entries.open_event(&mut event, prefix).await)? else {
             return Ok(None);
         };
 

@@ -122,8 +122,7 @@ impl RequestedSet {
         };
 
         let shown = terminal::quoted(&prefix);
-        let listing = writer.entries.withholding().list(&prefix).await;
-        let mut listing = listing.map_err(|error| writer.failure(error))?;
+        let mut listing = writer.explain(writer.entries.withholding().list(&prefix).await)?;
         while let Some(entry) = listing
             .next()
             .await

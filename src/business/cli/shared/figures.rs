@@ -12,7 +12,7 @@ use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Output, or_dash, pairs, say, table};
 use consortium_cli::shell::{packaged, terminal};
 use consortium_client::Neighbours;
-use consortium_client::entries::{Content, Entries, Error, Figures, Month};
+use consortium_client::entries::{Content, Error, Figures, Month};
 use consortium_records::Moment;
 use consortium_sheets::Locale;
 use serde_json::{Map, Value, json};
@@ -55,13 +55,6 @@ pub(crate) fn figures_text(figures: &Figures) -> String {
 }
 
 impl Question<'_> {
-    fn entries(&self) -> Entries {
-        match self.at {
-            Some(moment) => self.reader.entries.at(moment),
-            None => self.reader.entries.clone(),
-        }
-    }
-
     fn explain(&self, error: Error) -> Failure {
         let Error::NoValue {
             content: Content::Closed,
@@ -82,7 +75,7 @@ impl Question<'_> {
         key: &Bytes,
         proof: Option<(&Path, Neighbours)>,
     ) -> Result<(), Failure> {
-        let entries = self.entries();
+        let entries = self.reader.entries_at(self.at);
         let shown = terminal::bytes(key);
 
         // Every total of a mistyped key would be zero.
@@ -123,7 +116,7 @@ impl Question<'_> {
         path: &Path,
         neighbours: Neighbours,
     ) -> Result<Figures, Failure> {
-        let entries = self.entries().with_neighbours(neighbours);
+        let entries = self.reader.entries_at(self.at).with_neighbours(neighbours);
         let proved = entries.prove_totals(key, self.month).await;
         let (proved, file) = proved.map_err(|error| self.explain(error))?;
         packaged::write_file(path, file.to_json())?;
@@ -144,7 +137,11 @@ impl Question<'_> {
         prefix: &[u8],
         locale: Locale,
     ) -> Result<(), Failure> {
-        let listed = self.entries().list_totals(prefix, self.month).await;
+        let listed = self
+            .reader
+            .entries_at(self.at)
+            .list_totals(prefix, self.month)
+            .await;
         let listed = listed.map_err(|error| self.explain(error))?;
 
         let output = Output::new(common);

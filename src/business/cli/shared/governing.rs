@@ -5,6 +5,8 @@ use consortium_business_procedures::rulebook::Governing;
 use consortium_cli::shell::terminal;
 use serde_json::{Value, json};
 
+use crate::shared::text::joined;
+
 pub(crate) fn governing_json(governing: &Governing) -> Value {
     let rulebook = governing.rulebook.as_ref().map(|adopted| {
         json!({
@@ -32,7 +34,6 @@ pub(crate) fn governing_text(governing: &Governing) -> String {
         return format!("{write} before the ledger had a rulebook.");
     };
 
-    let approvers = Vec::from_iter(adopted.parties.approved.iter().map(String::as_str));
     let rules = match &governing.space {
         Some(space) if governing.are_rules_declared && governing.has_private_rules => format!(
             "It met those rules for {space} that the ledger enforces. The types of private fields \
@@ -60,7 +61,7 @@ pub(crate) fn governing_text(governing: &Governing) -> String {
         "{write} under version {} of the rulebook, which {} approved and which took effect at {}. \
          {rules}",
         adopted.number,
-        approvers.join(", "),
+        joined(&adopted.parties.approved, ", "),
         time::write(adopted.time_us)
     ))
 }

@@ -23,6 +23,7 @@ use serde_json::{Map, Value};
 use crate::shared::page_tables;
 use crate::shared::private_fields::{Remarks, answer_json};
 use crate::shared::reads::gaps::{Gap, Gaps};
+use crate::shared::reads::source::ReadSource;
 use crate::shared::spreadsheet::Sheet;
 
 /// The remarks on the records of one page, by their keys and version numbers.
@@ -53,7 +54,7 @@ enum Form {
 
 impl Listing {
     /// Starts the listing whose first page is `first`, without printing that page yet.
-    pub(crate) fn new(output: Output, locale: Locale, first: &Page, is_certified: bool) -> Self {
+    pub(crate) fn new(output: Output, locale: Locale, first: &Page, source: &ReadSource) -> Self {
         let mut listing = Self::at(
             output,
             locale,
@@ -61,7 +62,7 @@ impl Listing {
             first.time_us,
             first.sequence,
         );
-        listing.add_field("certified", is_certified.into());
+        listing.add_field("certified", source.genesis().is_some().into());
         listing
     }
 
@@ -113,18 +114,8 @@ impl Listing {
         }
     }
 
-    /// Prints the items of `page`.
-    pub(crate) fn page(&mut self, page: &Page) -> Result<(), Failure> {
-        self.answer(&page.query, &page.answer)
-    }
-
-    /// Prints the items of the `answer` to `query`.
-    pub(crate) fn answer(&mut self, query: &Query, answer: &Answer) -> Result<(), Failure> {
-        self.with_remarks(query, answer, &PageRemarks::new())
-    }
-
-    /// Like [`Listing::answer`], and adds the `remarks` to the records that they concern.
-    pub(crate) fn with_remarks(
+    /// Prints the items of the `answer` to `query`, each with its `remarks`.
+    pub(crate) fn add(
         &mut self,
         query: &Query,
         answer: &Answer,

@@ -27,6 +27,7 @@ pub(crate) mod rule_text;
 pub(crate) mod rulebook;
 pub(crate) mod rules;
 pub(crate) mod spreadsheet;
+pub(crate) mod text;
 pub(crate) mod value;
 pub(crate) mod verification;
 pub(crate) mod wording;

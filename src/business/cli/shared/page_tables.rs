@@ -8,6 +8,7 @@ use consortium_records::{Answer, Difference, Entry, Keep, Query, Space, Version}
 
 use crate::shared::closing::listing::closings_table;
 use crate::shared::rule_text;
+use crate::shared::text::{counted, joined};
 
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;
@@ -197,11 +198,10 @@ fn value(entry: Option<&Entry>) -> String {
 pub(crate) fn spaces(spaces: &[Space]) -> String {
     let row = |space: &Space| {
         let rules = &space.rules;
-        let writers: Vec<_> = rules.actual_writers().map(ToString::to_string).collect();
         vec![
             text(&space.prefix),
             text(space.owner.to_string().as_bytes()),
-            text(writers.join(",").as_bytes()),
+            text(joined(rules.actual_writers(), ",").as_bytes()),
             rules.mode.name().into(),
             keep(rules.keep),
             if rules.is_forgettable { "yes" } else { "no" }.into(),
@@ -243,10 +243,8 @@ fn duration(seconds: u32) -> String {
     let mut left = seconds;
     let mut parts = Vec::new();
     for (size, unit) in exact.chain(FIXED) {
-        match left / size {
-            0 => {}
-            1 => parts.push(format!("1 {unit}")),
-            count => parts.push(format!("{count} {unit}s")),
+        if left >= size {
+            parts.push(counted(left / size, unit));
         }
         left %= size;
     }

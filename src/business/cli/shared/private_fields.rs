@@ -11,6 +11,8 @@ use consortium_records::{Answer, FieldSpace, PRIVATE_FIELDS_MARK, Query, Space, 
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::shared::text::joined;
+
 /// The reason for a field that was encrypted only for other companies.
 const NOT_PARTY: &str = "not_party";
 /// The advice for that reason. It is a note of its own, so that a listing prints it only once.
@@ -127,7 +129,7 @@ impl Remarks {
         hidden.sort_by_key(|field| field.why);
 
         let note = |fields: &[&HiddenName]| {
-            let names = Vec::from_iter(fields.iter().map(|field| field.name.as_str())).join(", ");
+            let names = joined(fields.iter().map(|field| field.name.as_str()), ", ");
             let why = fields[0].why;
             terminal::line(&format!("note: hidden fields: {names}, because {why}"))
         };
@@ -257,7 +259,7 @@ pub(crate) fn in_words(prefix: &[u8]) -> Option<String> {
     let company = terminal::bytes(company);
     Some(match FieldSpace::of(prefix) {
         Some((space, _)) => {
-            let parties = Vec::from_iter(space.parties.iter().map(String::as_str)).join(", ");
+            let parties = joined(&space.parties, ", ");
             terminal::line(&format!(
                 "the private fields that {company} writes for {parties}"
             ))

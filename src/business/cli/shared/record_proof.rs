@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::{packaged, terminal};
-use consortium_client::Neighbours;
 use consortium_client::confidential::ProvedRecord;
 use consortium_client::entries::Error;
 
 use crate::shared::entry_reader::EntryReader;
 
 /// The contents that a proof file discloses.
-#[derive(Clone, Copy)]
-pub(crate) enum Disclose<'a> {
-    /// These private fields, or all if the list is empty.
-    Fields(&'a [&'a str]),
-    /// The same, and what the private rules read.
-    WithInputs(&'a [&'a str]),
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Disclose<'a> {
+    /// If there are none, it has all that the reader can read.
+    pub(crate) fields: &'a [&'a str],
+    /// Whether it also has the values that the private rules have read.
+    pub(crate) has_inputs: bool,
 }
 
 /// Writes the proof of a `version` of the record at `key` to `path`. Returns false, and writes
@@ -29,15 +29,14 @@ pub(crate) async fn write(
     key: &[u8],
     version: Option<u64>,
     what: Disclose<'_>,
-    neighbours: Neighbours,
+    neighbours: NeighboursOption,
     path: &Path,
 ) -> Result<bool, Failure> {
-    let entries = reader.entries.with_neighbours(neighbours);
-    let proof = match what {
-        Disclose::Fields(fields) => Box::pin(entries.prove_record(key, version, fields)).await,
-        Disclose::WithInputs(fields) => {
-            Box::pin(entries.prove_record_with_inputs(key, version, fields)).await
-        }
+    let entries = reader.entries.with_neighbours(neighbours.choice());
+    let proof = if what.has_inputs {
+        Box::pin(entries.prove_record_with_inputs(key, version, what.fields)).await
+    } else {
+        Box::pin(entries.prove_record(key, version, what.fields)).await
     };
     let proof = match proof {
         Ok(Some(proof)) => proof,
@@ -84,9 +83,10 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     for message in shown.breaches() {
         notes.push(format!("note: the file proves a breach of \"{message}\""));
     }
-    let purpose = match what {
-        Disclose::Fields(_) => "to prove that",
-        Disclose::WithInputs(_) => "for the rules",
+    let purpose = if what.has_inputs {
+        "for the rules"
+    } else {
+        "to prove that"
     };
     for (other, part) in shown.further_parts() {
         notes.push(format!(
@@ -105,7 +105,7 @@ fn notes(shown: &ProvedRecord, what: Disclose<'_>, path: &Path) -> Vec<String> {
     }
 
     let unchecked = shown.rules.iter().filter(|rule| rule.is_met.is_none());
-    if matches!(what, Disclose::WithInputs(_)) {
+    if what.has_inputs {
         for rule in unchecked {
             notes.push(format!(
                 "warning: \"{}\" cannot be checked from the file, because it uses something that \

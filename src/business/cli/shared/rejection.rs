@@ -1,23 +1,21 @@
 //! Suggests a next step for a transaction that was recorded but rejected.
 
-use std::path::Path;
-
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted};
 use consortium_application::{code_name, kv};
 use consortium_business_procedures::rejection::{self, Denial, Rejection};
 use consortium_cli::shared::outcome;
 use consortium_cli::shell::failure::{ErrorName, Failure};
-use consortium_cli::shell::next_step::{NextStep, for_partner, next, on_ledger};
+use consortium_cli::shell::next_step::{NextStep, for_partner, next, on_ledger, prefix_word};
 use consortium_cli::shell::terminal;
 use consortium_client::Client;
 use consortium_crypto::PublicKey;
-use consortium_datadir::shell_quoting::word;
 use consortium_records::{Code, Operation, Space, Update};
 
 use crate::shared::entry_advice::{REWRITE_ERASED, UNEXPECTED};
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::field_sets::advice_on_text;
+use crate::shared::text::joined;
 
 /// How to choose another signer.
 const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
@@ -178,24 +176,23 @@ fn denied(signer: &PublicKey, space: Option<&Space>) -> NextStep {
         return next!["see who may write with ", on_ledger("space show")];
     };
 
-    let writers: Vec<String> = space
-        .rules
-        .actual_writers()
-        .map(ToString::to_string)
-        .collect();
-    let prefix = str::from_utf8(&space.prefix).ok();
-    let prefix = match prefix.filter(|text| terminal::is_plain(text) && !text.starts_with('-')) {
-        Some(text) => word(Path::new(text)),
-        None => format!("--hex {}", hex::encode(&space.prefix)),
-    };
+    let prefix = prefix_argument(&space.prefix);
 
     next![
         format!(
             "only {} may write to this space. Sign as a writer {SIGN}, or propose a rulebook with \
              this writer. Without a rulebook, ask the owner {} to run ",
-            writers.join(", "),
+            joined(space.rules.actual_writers(), ", "),
             space.owner
         ),
         for_partner(format!("space change {prefix} --add-writers {signer}")),
     ]
+}
+
+/// Returns `prefix` as a word of a command, which must not look like an option.
+pub(crate) fn prefix_argument(prefix: &[u8]) -> String {
+    if prefix.starts_with(b"-") {
+        return format!("--hex {}", hex::encode(prefix));
+    }
+    prefix_word(prefix)
 }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::shared::confidential::advice;
 use crate::shared::entry_advice;
 use crate::shared::explain::Explain;
+use crate::shared::text::joined;
 
 pub(crate) fn plan_json(plan: &Plan) -> Value {
     json!({
@@ -58,9 +59,9 @@ fn sections_text(sections: &[Section]) -> String {
     let each = |section: &Section| {
         let heading = unpadded(&section.heading);
         let sentences = section.sentences.iter().map(sentence_text);
-        Vec::from_iter([heading].into_iter().chain(sentences)).join("\n")
+        joined([heading].into_iter().chain(sentences), "\n")
     };
-    Vec::from_iter(sections.iter().map(each)).join("\n\n")
+    joined(sections.iter().map(each), "\n\n")
 }
 
 fn sentence_text(sentence: &Sentence) -> String {

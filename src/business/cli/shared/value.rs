@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::Args;
 use consortium_api::{Encoding, Value};
-use consortium_blocks::Chance;
+use consortium_blocks::{Chance, Header};
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::error_probability;
 use consortium_cli::shared::neighbours::NeighboursOption;
@@ -207,32 +207,15 @@ async fn of_archive(
         }
     };
 
-    let height = proof.header().height;
-    let state_root = proof.header().state;
-    if let Some(path) = &args.proof {
-        source
-            .write_proof(path, &proof, args.neighbours.choice())
-            .await?;
-    }
+    source
+        .write_proof(args.proof.as_deref(), &proof, args.neighbours)
+        .await?;
     if let Some(stored) = value.take_if(|stored| StoredForm::of(key, stored) != StoredForm::Plain) {
         let reader = args.reader.of(common, &source, key).await?;
-        value = Some(reader.open(key, stored, height).await?);
+        value = Some(reader.open(key, stored, proof.header().height).await?);
     }
 
-    let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
-    let value = Value {
-        key: Encoding::write(key).0,
-        value,
-        encoding: encoding.unwrap_or_default(),
-        height,
-        state_root,
-        certified: true,
-        proof: None,
-    };
-    let mut printed = Printed {
-        value,
-        remarks: Remarks::default(),
-    };
+    let mut printed = Printed::certified(key, value.as_deref(), proof.header());
     if may_be_record(key, &printed.value) {
         complete_record(common, &source, key, args, &mut printed).await?;
     }
@@ -266,18 +249,16 @@ async fn complete_record(
         entries = entries.at(Moment::Height(value.height.0));
     }
 
-    let entry = entries.read(key).await;
-    let entry = entry.map_err(|error| reader.failure(error))?;
+    let entry = reader.explain(entries.read(key).await)?;
     if let Some(path) = &args.proof
         && args.reader.name().is_some()
     {
-        let all = Disclose::Fields(&[]);
         record_proof::write(
             &reader,
             key,
             entry.version,
-            all,
-            args.neighbours.choice(),
+            Disclose::default(),
+            args.neighbours,
             path,
         )
         .await?;
@@ -347,24 +328,28 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let pages = reader.listing_of(&key, Some(at), options).await?;
     let page = pages.page();
     let opened = pages.page_entries().first();
-    if let Some(path) = &args.proof {
-        source
-            .write_proof(path, &page.proof, args.neighbours.choice())
-            .await?;
-
-        if let Some(Entry {
+    source
+        .write_proof(args.proof.as_deref(), &page.proof, args.neighbours)
+        .await?;
+    if let Some(path) = &args.proof
+        && let Some(Entry {
             content: Content::Value(_) | Content::Unreadable(Unreadable::Breach),
             version,
             ..
         }) = opened
-            && args.reader.name().is_some()
-            && !is_private(&key)
-            && source.may_have_private_fields(&key).await
-        {
-            let all = Disclose::Fields(&[]);
-            record_proof::write(&reader, &key, *version, all, args.neighbours.choice(), path)
-                .await?;
-        }
+        && args.reader.name().is_some()
+        && !is_private(&key)
+        && source.may_have_private_fields(&key).await
+    {
+        record_proof::write(
+            &reader,
+            &key,
+            *version,
+            Disclose::default(),
+            args.neighbours,
+            path,
+        )
+        .await?;
     }
 
     if let Some(opened) = opened {
@@ -374,9 +359,8 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let entry = page.answer.entries.first();
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
     if output.is_json() {
-        let is_certified = source.genesis().is_some();
-        let mut listing = Listing::new(output, Locale::COMMAS, page, is_certified);
-        listing.with_remarks(&page.query, &page.answer, &reader.remarks(&pages))?;
+        let mut listing = Listing::new(output, Locale::COMMAS, page, &source);
+        listing.add(&page.query, &page.answer, &reader.remarks(&pages))?;
         listing.finish(source.chance().await)?;
     } else if let Some(value) = value {
         output.value(value)?;
@@ -420,11 +404,9 @@ async fn get_private(
     options.is_for_proof = args.proof.is_some();
     let pages = reader.listing_of(key, None, options).await?;
     let page = pages.page();
-    if let Some(path) = &args.proof {
-        source
-            .write_proof(path, &page.proof, args.neighbours.choice())
-            .await?;
-    }
+    source
+        .write_proof(args.proof.as_deref(), &page.proof, args.neighbours)
+        .await?;
     if let Some(opened) = pages.page_entries().first() {
         require_whole(common, &reader, opened, args.partial)?;
     }
@@ -437,20 +419,25 @@ async fn get_private(
 
     let entry = page.answer.entries.first();
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
-    let (value, encoding) = value.map(Encoding::write).unzip();
-    let value = consortium_api::Value {
-        key: Encoding::write(key).0,
-        value,
-        encoding: encoding.unwrap_or_default(),
-        height: page.height,
-        state_root: page.header().state,
-        certified: true,
-        proof: None,
-    };
-
-    let printed = Printed {
-        value,
-        remarks: Remarks::default(),
-    };
+    let printed = Printed::certified(key, value, page.header());
     Ok(Some((printed, source.chance().await)))
+}
+
+impl Printed {
+    fn certified(key: &[u8], value: Option<&[u8]>, header: &Header) -> Self {
+        let (value, encoding) = value.map(Encoding::write).unzip();
+        let value = Value {
+            key: Encoding::write(key).0,
+            value,
+            encoding: encoding.unwrap_or_default(),
+            height: header.height,
+            state_root: header.state,
+            certified: true,
+            proof: None,
+        };
+        Self {
+            value,
+            remarks: Remarks::default(),
+        }
+    }
 }

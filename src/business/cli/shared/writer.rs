@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use consortium_api::Wait;
 use consortium_application::Application;
+use consortium_business_procedures::ledger::Clients;
 use consortium_cli::commands::submit::Answer;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
 use consortium_cli::shell::options::{Common, Signing};
@@ -14,7 +15,8 @@ use consortium_cli::shell::packaged;
 use consortium_cli::shell::target::Targets;
 use consortium_client::entries::{Checked, Entries, Error};
 use consortium_client::{Client, Keystore};
-use consortium_records::Records;
+use consortium_crypto::SecretKey;
+use consortium_records::{Records, Update};
 
 use crate::shared::entry_advice;
 use crate::shared::reads::source::open_archive;
@@ -30,12 +32,38 @@ pub(crate) struct Rewrite {
 /// The entries of a client, with what is needed to explain their errors.
 pub(crate) struct Writer {
     pub(crate) entries: Entries,
-    targets: Targets,
+    pub(crate) client: Client,
+    pub(crate) targets: Targets,
     /// The name of the signing key.
     signer: String,
 }
 
 impl Writer {
+    /// Connects with `secret`, which `signing` has chosen.
+    pub(crate) async fn connect(
+        targets: &Targets,
+        secret: SecretKey,
+        signing: &Signing,
+    ) -> Result<Self, Failure> {
+        Ok(Self::new(
+            targets,
+            &targets.records_client(secret).await?,
+            signing,
+        ))
+    }
+
+    pub(crate) fn explain<T>(&self, result: Result<T, Error>) -> Result<T, Failure> {
+        result.map_err(|error| self.failure(error))
+    }
+
+    /// Returns `terms` in a form that the members can try, which has no set of a secret record.
+    pub(crate) async fn for_trial(&self, terms: Update) -> Result<Update, Failure> {
+        if terms.sets.is_empty() {
+            return Ok(terms);
+        }
+        self.explain(self.entries.without_secret_sets(terms).await)
+    }
+
     pub(crate) fn new(targets: &Targets, client: &Client, signing: &Signing) -> Self {
         // A missing home directory is reported only when an operation needs it.
         let entries = match packaged::keystore() {
@@ -45,6 +73,7 @@ impl Writer {
 
         Self {
             entries,
+            client: client.clone(),
             targets: targets.clone(),
             signer: signing.name().unwrap_or("the default key").to_owned(),
         }
@@ -67,8 +96,7 @@ impl Writer {
 
     /// Fails if `operation` would publish a secret.
     pub(crate) async fn check(&self, operation: Bytes) -> Result<Checked, Failure> {
-        let checked = self.entries.check(operation).await;
-        checked.map_err(|error| self.failure(error))
+        self.explain(self.entries.check(operation).await)
     }
 
     /// Returns the result of a step with which the command builds the write with `id`. The library
@@ -82,8 +110,7 @@ impl Writer {
         if let (Err(failure), Some(id)) = (&prepared, id)
             && (failure.exit == Exit::Refused || *failure.name == ErrorName::CannotAttach)
         {
-            let checked = Box::pin(self.entries.require_no_effect(id)).await;
-            checked.map_err(|error| self.failure(error))?;
+            self.explain(Box::pin(self.entries.require_no_effect(id)).await)?;
         }
         prepared
     }
@@ -96,8 +123,8 @@ impl Writer {
         id: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Answer, Failure> {
-        let submitted = self.entries.submit(operation.clone(), id, wait).await;
-        let (submitted, keys) = submitted.map_err(|error| self.failure(error))?;
+        let (submitted, keys) =
+            self.explain(self.entries.submit(operation.clone(), id, wait).await)?;
 
         let mut answer = Answer::from(submitted);
         let result = answer.submitted.result.as_ref();
@@ -111,8 +138,7 @@ impl Writer {
 
     /// Returns `operation` with its confidential keys and values encrypted, for a dry run.
     pub(crate) async fn seal_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Failure> {
-        let sealed = self.entries.seal_for_dry_run(operation).await;
-        sealed.map_err(|error| self.failure(error))
+        self.explain(self.entries.seal_for_dry_run(operation).await)
     }
 
     pub(crate) fn failure(&self, error: Error) -> Failure {

@@ -3,44 +3,35 @@
 //! The ledger drops an agreement 30 days after it closes. If the archive's newest state lacks the
 //! agreement, its blocks are therefore executed from the start until the agreement has closed.
 
-use std::path::Path;
-
 use consortium_business_procedures::terms;
 use consortium_cli::shared::reads::archive::Archive;
 use consortium_cli::shell::failure::{ErrorName, Failure};
-use consortium_cli::shell::options::{Common, Signing};
+use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::Output;
-use consortium_client::Neighbours;
 use consortium_crypto::Digest;
 use consortium_records::{Agreement, AgreementState, Query};
 
+use super::ShowArgs;
 use crate::shared::agreements::{note_hidden, show, with_public_records};
 use crate::shared::entry_advice;
 use crate::shared::reads::source::{ReadSource, peek};
 
-pub(super) async fn run(
-    common: &Common,
-    url: &str,
-    id: Digest,
-    proof: Option<&Path>,
-    neighbours: Neighbours,
-    signing: &Signing,
-) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, url: &str, args: &ShowArgs) -> Result<(), Failure> {
     let mut source = ReadSource::of_archive(common, url, Archive::at_end(common, url)?)?;
     // An archive is read by this program, so every query is known.
-    let query = Query::AgreementTerms(id);
+    let query = Query::AgreementTerms(args.agreement);
     let mut page = source.first(query.clone()).await?;
     let (mut agreement, time_us) = if let Some(agreement) = page.answer.agreements.pop() {
         (agreement, page.time_us)
     } else {
         drop(source);
         let mut archive = Archive::open(common, url)?;
-        let found = search(&mut archive, id)?;
+        let found = search(&mut archive, args.agreement)?;
         source = ReadSource::of_archive(common, url, archive)?;
         found
     };
 
-    if let Some(path) = proof {
+    if let Some(path) = &args.proof {
         let page = source.first(query).await?;
         if page.answer.agreements.is_empty() {
             return Err(Failure::refused(
@@ -49,11 +40,13 @@ pub(super) async fn run(
                 "omit --proof, or prove its transactions with `consortium tail --proof`",
             ));
         }
-        source.write_proof(path, &page.proof, neighbours).await?;
+        source
+            .write_proof(Some(path), &page.proof, args.neighbours)
+            .await?;
     }
 
-    if let Some(name) = signing.name() {
-        let entries = source.entries().read_as(signing.secret(common)?);
+    if let Some(name) = args.signing.name() {
+        let entries = source.entries().read_as(args.signing.secret(common)?);
         let opened = entries.open_agreement(&agreement).await;
         let opened = opened.map_err(|error| entry_advice::of_entries(error, None, Some(name)))?;
         note_hidden(&entries, &agreement, true).await;

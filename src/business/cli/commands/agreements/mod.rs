@@ -7,13 +7,12 @@
 mod acceptance;
 mod archived;
 mod propose;
-mod trial;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use consortium_business_procedures::ledger::{Clients, Scan};
+use consortium_business_procedures::ledger::Scan;
 use consortium_business_procedures::prospects::Prospects;
 use consortium_business_procedures::{agreements, survey, terms};
 use consortium_cli::shared::error_probability;
@@ -23,8 +22,10 @@ use consortium_cli::shared::signers::note_unknown_signers;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger, on_member};
 use consortium_cli::shell::options::{Common, Signing};
-use consortium_cli::shell::output::{Output, confirm, say};
+use consortium_cli::shell::output::{Output, say};
+use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
+use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::Error;
 use consortium_crypto::Digest;
 use consortium_records::{Agreement, AgreementState, Operation, Query, Who};
@@ -33,10 +34,10 @@ use serde_json::json;
 use self::acceptance::DocumentCheck;
 use self::propose::propose;
 use crate::shared::agreements::{
-    client_of, encode, fetch, has_erased_copy, opened, opened_unless_erased, prospects, result_of,
-    show, take, with_public_records,
+    encode, fetch, has_erased_copy, opened, result_of, show, take, with_public_records, writer_of,
 };
 use crate::shared::attachments::AttachOptions;
+use crate::shared::explain::ask;
 use crate::shared::field_sets::SetOptions;
 use crate::shared::parties::{lifetime, party};
 use crate::shared::reads::reader::Reader;
@@ -107,6 +108,22 @@ pub(crate) struct AcceptArgs {
     documents: DocumentCheck,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ShowArgs {
+    /// The agreement's whole id.
+    #[arg(value_name = "ID")]
+    agreement: Digest,
+    /// Write a proof that can be verified offline to FILE.
+    #[arg(long, value_name = "FILE")]
+    proof: Option<PathBuf>,
+    #[command(flatten)]
+    neighbours: NeighboursOption,
+    #[command(flatten)]
+    source: ArchiveOption,
+    #[command(flatten)]
+    signing: Signing,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgreementCommand {
     /// Propose a transaction that executes only when all named parties accept it.
@@ -127,20 +144,7 @@ pub(crate) enum AgreementCommand {
     },
     /// Show an agreement. With --as or --key, decrypt its private values.
     #[command(after_help = "Example:  consortium agreement show ID --proof agreed.proof")]
-    Show {
-        /// The agreement's whole id.
-        #[arg(value_name = "ID")]
-        agreement: Digest,
-        /// Write a proof that can be verified offline to FILE.
-        #[arg(long, value_name = "FILE")]
-        proof: Option<PathBuf>,
-        #[command(flatten)]
-        neighbours: NeighboursOption,
-        #[command(flatten)]
-        source: ArchiveOption,
-        #[command(flatten)]
-        signing: Signing,
-    },
+    Show(ShowArgs),
 }
 
 pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(), Failure> {
@@ -149,7 +153,7 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
         AgreementCommand::Accept(args) => accept(common, &args.answer, &args.documents).await,
         AgreementCommand::Reject(args) => {
             let reader = Reader::find(common, false).await?;
-            let client = client_of(common, &reader, &args.signing).await?;
+            let Writer { client, .. } = writer_of(common, &reader, &args.signing).await?;
             let submitted = client.reject(args.agreement).await?;
             let operation = Operation::Reject(args.agreement);
             result_of(&client, &encode(&operation)?, &submitted).await?;
@@ -158,68 +162,67 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             Output::new(common).document(&document, |_| "the agreement is rejected".to_owned())
         }
         AgreementCommand::List { who } => list(common, who).await,
-        AgreementCommand::Show {
-            agreement,
-            proof,
-            neighbours,
-            source,
-            signing,
-        } => {
-            let neighbours = neighbours.choice();
-            if let Some(url) = &source.archive {
-                let proof = proof.as_deref();
-                return archived::run(common, url, *agreement, proof, neighbours, signing).await;
-            }
+        AgreementCommand::Show(args) => match &args.source.archive {
+            Some(url) => archived::run(common, url, args).await,
+            None => print(common, args).await,
+        },
+    }
+}
 
-            let reader = Reader::find(common, proof.is_some()).await?;
-            let (page, mut agreement) = if let Some(path) = proof {
-                let page = reader.first(Query::AgreementTerms(*agreement)).await?;
-                let found = take(page.clone().into(), *agreement)?;
-                error_probability::write_proof(path, &page.proof, neighbours, &reader.targets)
-                    .await?;
-                found
-            } else {
-                fetch(&reader, *agreement).await?
-            };
+async fn print(common: &Common, args: &ShowArgs) -> Result<(), Failure> {
+    let reader = Reader::find(common, args.proof.is_some()).await?;
+    let (page, mut agreement) = if let Some(path) = &args.proof {
+        let page = reader.first(Query::AgreementTerms(args.agreement)).await?;
+        let found = take(page.clone().into(), args.agreement)?;
+        let neighbours = args.neighbours.choice();
+        error_probability::write_proof(path, &page.proof, neighbours, &reader.targets).await?;
+        found
+    } else {
+        fetch(&reader, args.agreement).await?
+    };
 
-            let is_open = agreement.state_at(page.time_us) == AgreementState::Open;
-            if is_open {
-                note_obstacle(&reader, &agreement).await;
+    let is_open = agreement.state_at(page.time_us) == AgreementState::Open;
+    if is_open {
+        note_obstacle(&reader, &agreement).await;
 
-                // The state is that of the last block, which is old if the ledger is idle.
-                let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-                if now >= Duration::from_micros(agreement.deadline_us) {
-                    say("note: by this machine's clock, the deadline has already passed");
-                }
-            }
-            if signing.key.is_some() || signing.member.is_some() {
-                let client = client_of(common, &reader, signing).await?;
-                let writer = Writer::new(&reader.targets, &client, signing);
-                let plain = match proof {
-                    Some(_) => opened_unless_erased(&writer, &page, &agreement).await?,
-                    None => opened(&writer, &page, &agreement).await?,
-                };
-                if !has_erased_copy(&writer.entries, &agreement).await {
-                    agreement = plain;
-                }
-            } else if !Output::new(common).is_json() {
-                let entries = reader.targets.records_asks().entries(&reader.rules);
-                agreement = with_public_records(&entries, agreement).await;
-            }
-
-            let output = Output::new(common);
-            let groups = if is_open && !output.is_json() {
-                terms::current_groups(&reader.targets, &agreement).await
-            } else {
-                terms::groups(&agreement)
-            };
-
-            let document = show::document(&agreement, page.time_us);
-            output.document(&document, |_| {
-                show::details(&agreement, &groups, page.time_us)
-            })
+        // The state is that of the last block, which is old if the ledger is idle.
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        if now >= Duration::from_micros(agreement.deadline_us) {
+            say("note: by this machine's clock, the deadline has already passed");
         }
     }
+
+    let output = Output::new(common);
+    if args.signing.name().is_some() {
+        let writer = writer_of(common, &reader, &args.signing).await?;
+        let plain = match opened(&writer, &page, &agreement).await {
+            // The proof has been saved, so an erasure is no reason to fail.
+            Err(Error::Confidential(ConfidentialError::Forgotten { .. }))
+                if args.proof.is_some() =>
+            {
+                say(
+                    "note: the terms are not decrypted, because one of their values has been erased",
+                );
+                agreement.clone()
+            }
+            plain => writer.explain(plain)?,
+        };
+        if !has_erased_copy(&writer.entries, &agreement).await {
+            agreement = plain;
+        }
+    } else if !output.is_json() {
+        agreement = with_public_records(&reader.entries(), agreement).await;
+    }
+
+    let groups = if is_open && !output.is_json() {
+        terms::current_groups(&reader.targets, &agreement).await
+    } else {
+        terms::groups(&agreement)
+    };
+    let document = show::document(&agreement, page.time_us);
+    output.document(&document, |_| {
+        show::details(&agreement, &groups, page.time_us)
+    })
 }
 
 async fn accept(
@@ -244,15 +247,12 @@ async fn accept(
         ));
     }
 
-    let client = client_of(common, &reader, &args.signing).await?;
-    let writer = Writer::new(&reader.targets, &client, &args.signing);
-    let plain = match opened(&writer, &page, &agreement).await {
-        Ok(plain) => plain,
-        Err(failure) => {
-            note_obstacle(&reader, &agreement).await;
-            return Err(failure);
-        }
-    };
+    let writer = writer_of(common, &reader, &args.signing).await?;
+    let plain = opened(&writer, &page, &agreement).await;
+    if plain.is_err() {
+        note_obstacle(&reader, &agreement).await;
+    }
+    let plain = writer.explain(plain)?;
     let checked = writer
         .entries
         .check_acceptance(&agreement, plain.ordinary_terms())
@@ -279,19 +279,18 @@ async fn accept(
     documents.run(common, &writer, &plain).await?;
 
     // An update applies to whatever its records contain when it executes, so ask first.
-    if agreement.update.is_some() && !confirm("Accept this agreement?") {
-        let next = "repeat the command and answer y to accept it";
-        return Err(Failure::refused(
-            ErrorName::NotConfirmed,
+    if agreement.update.is_some() {
+        ask(
+            "Accept this agreement?",
             "nothing was accepted",
-            next,
-        ));
+            "accept it",
+        )?;
     }
 
     let submitted = acceptance.submit(None).await.map_err(refusal)?;
     // A rejection names its key as the terms have shown it.
     let shown = Operation::acceptance_of(&plain).to_bytes();
-    let result = result_of(&client, &shown.unwrap_or_default(), &submitted).await?;
+    let result = result_of(&writer.client, &shown.unwrap_or_default(), &submitted).await?;
 
     let missing = result.strip_prefix("waiting for ");
     let state = match missing {
@@ -338,12 +337,25 @@ fn refusal_to_accept(writer: &Writer, agreement: &Agreement, error: Error) -> Fa
 
 /// Says so if the open `agreement` cannot execute. Names have no proof, so this refuses nothing.
 async fn note_obstacle(reader: &Reader, agreement: &Agreement) {
-    if let Ok(Some(why)) = prospects::obstacle(&reader.targets, agreement).await {
+    if let Ok(Some(why)) = obstacle(&reader.targets, agreement).await {
         say(format!(
             "note: this agreement cannot execute, because {why}. Ask for a new one. If the \
              ledger was restored, first have each company run `consortium client restore`"
         ));
     }
+}
+
+/// Returns the reason why the open `agreement` cannot execute, if there is one.
+async fn obstacle(targets: &Targets, agreement: &Agreement) -> Result<Option<String>, Failure> {
+    let space_of = async |key| survey::containing(&Scan::start(targets).await?, key).await;
+
+    // The names are read after the agreement, so they count as at least as new.
+    let names = targets.signers().await?;
+    let read_at = names.height;
+    let mut prospects = Prospects::new(names);
+    prospects.read_limits(targets).await;
+    let obstacle = prospects.obstacle(agreement, read_at, space_of).await?;
+    Ok(obstacle.as_deref().map(terminal::line))
 }
 
 async fn list(common: &Common, who: &Who) -> Result<(), Failure> {

@@ -5,18 +5,19 @@ use consortium_api::Wait;
 use consortium_application::kv;
 use consortium_business_procedures::documents::attach::Attachments;
 use consortium_cli::shared::operations::{operation_of, operation_of_json};
+use consortium_cli::shared::outcome::{Kind, describe};
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{say, warn};
-use consortium_client::{Client, Keystore};
+use consortium_client::{Keystore, failed_key_of};
 use consortium_records::{Condition, Operation, Proposal, Transaction, Update};
 
-use super::trial::{self, Trial};
 use crate::commands::agreements::ProposeArgs;
-use crate::shared::agreements::{Proposer, announce, encode, refuse_forgettable};
+use crate::shared::agreements::{announce, encode, proposer, refuse_forgettable};
 use crate::shared::attachments::finish_attachments;
 use crate::shared::document_report::{explain, printer};
 use crate::shared::explain::Explained;
+use crate::shared::rejection::at_key;
 use crate::shared::writer::Writer;
 
 pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
@@ -34,18 +35,15 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         proposal(args, terms.clone())?;
     }
 
-    let proposer = Proposer {
-        with: &args.with,
-        signing: &args.signing,
-    };
-    let (targets, client) = proposer.connect_unchecked(common).await?;
-    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
+    let writer = proposer(common, &args.with, &args.signing)
+        .await?
+        .with(args.rewrite);
     let id = args.id.as_deref();
     if let Some(requested) = requested_set {
         terms = requested.with_keys(&writer, id).await?.into();
     }
 
-    let prepared = Box::pin(prepare(common, args, &client, &writer, terms)).await;
+    let prepared = Box::pin(prepare(common, args, &writer, terms)).await;
     let Prepared {
         operation,
         attachments,
@@ -61,7 +59,7 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     let answer = args.set.unless_keys_changed(&writer, id, answer).await?;
     let submitted = &answer.submitted;
     finish_attachments(common, attachments.as_ref(), Some(submitted)).await;
-    announce(common, &client, &args.with, &operation, submitted).await?;
+    announce(common, &writer.client, &args.with, &operation, submitted).await?;
     if !answer.new_keys.is_empty() {
         say(format!("note: it would create{}", answer.list_keys(" ")));
     }
@@ -82,7 +80,6 @@ struct Prepared<'a> {
 async fn prepare<'a>(
     common: &Common,
     args: &'a ProposeArgs,
-    client: &Client,
     writer: &'a Writer,
     mut terms: Update,
 ) -> Result<Prepared<'a>, Failure> {
@@ -91,16 +88,16 @@ async fn prepare<'a>(
 
     // The terms of a retry may fail only because they have already executed.
     let is_retry = match id {
-        Some(id) => Box::pin(writer.entries.is_retry(id)).await,
-        None => Ok(false),
+        Some(id) => writer.explain(Box::pin(writer.entries.is_retry(id)).await)?,
+        None => false,
     };
     let mut warning = None;
-    if !is_retry.map_err(|error| writer.failure(error))? {
+    if !is_retry {
         let trial = match &attachments {
             Some(attachments) => attachments.with_placeholders(terms.clone()).explained()?,
             None => terms.clone(),
         };
-        warning = try_terms(args, client, writer, trial).await?;
+        warning = try_terms(args, writer, trial).await?;
     }
 
     if let Some(attachments) = &mut attachments {
@@ -118,15 +115,14 @@ async fn prepare<'a>(
 /// Checks the `terms` of a new proposal, and returns a warning if they would fail now.
 async fn try_terms(
     args: &ProposeArgs,
-    client: &Client,
     writer: &Writer,
     terms: Update,
 ) -> Result<Option<String>, Failure> {
     // A plain proposal may be meant to become valid later, so it only gets a warning.
     let must_pass = args.title.is_some() || !terms.sets.is_empty() || args.attach.is_given();
-    let operation = public_proposal(args, writer, terms).await?;
-    refuse_forgettable(client, &operation).await?;
-    let warning = try_first(args, client, writer, &operation, must_pass).await?;
+    let operation = proposal(args, writer.for_trial(terms).await?)?;
+    refuse_forgettable(&writer.client, &operation).await?;
+    let warning = try_first(args, writer, &operation, must_pass).await?;
     name_readers(writer, &operation).await;
 
     // The trial only warns of a broken private rule, which would waste the upload.
@@ -153,7 +149,6 @@ async fn name_readers(writer: &Writer, operation: &Bytes) {
 /// otherwise returns a warning.
 async fn try_first(
     args: &ProposeArgs,
-    client: &Client,
     writer: &Writer,
     operation: &Bytes,
     must_pass: bool,
@@ -162,32 +157,29 @@ async fn try_first(
         return Ok(None);
     }
 
-    let mut failure = match trial::run(client, writer, operation).await {
-        Trial::Unavailable(failure) if must_pass => {
-            return Ok(Some(format!("the terms were not tried: {}", failure.what)));
+    let trial = async {
+        let sealed = writer.seal_for_dry_run(operation.clone()).await?;
+        Ok::<_, Failure>(writer.client.dry_run(&sealed).await?)
+    };
+    let tried = match trial.await {
+        Ok(tried) if tried.result.code == 0 => return Ok(None),
+        Ok(tried) => tried,
+        Err(failure) => {
+            return Ok(must_pass.then(|| format!("the terms were not tried: {}", failure.what)));
         }
-        Trial::Passes | Trial::Unavailable(_) => return Ok(None),
-        Trial::Fails(failure) => failure,
     };
 
+    let result = describe(Kind::Other, &tried.result);
+    let what = format!("even if all parties accepted it now, it would fail: {result}");
+    let next = "correct the agreement. If it will pass later, or only when a certain client \
+                accepts it, add --no-trial";
+    let failure = Failure::refused(ErrorName::TrialFailed, what, next);
+    let mut failure = at_key(failure, failed_key_of(operation, &tried));
     if must_pass {
         failure.what.insert_str(0, "nothing was proposed, because ");
         return Err(failure);
     }
     Ok(Some(format!("the agreement is open, but {}", failure.what)))
-}
-
-/// Like [`proposal`], but writes whole values for the records whose fields the members cannot set.
-async fn public_proposal(
-    args: &ProposeArgs,
-    writer: &Writer,
-    mut terms: Update,
-) -> Result<Bytes, Failure> {
-    if !terms.sets.is_empty() {
-        let public = writer.entries.without_secret_sets(terms);
-        terms = public.await.map_err(|error| writer.failure(error))?;
-    }
-    proposal(args, terms)
 }
 
 /// Encodes the proposal of `terms`, which are an ordinary transaction if they have no sets.

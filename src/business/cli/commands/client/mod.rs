@@ -6,9 +6,11 @@ mod readers;
 
 use clap::Subcommand;
 use consortium_blocks::Genesis;
+use consortium_business_procedures::agreements::withdraw_orphans;
 use consortium_business_procedures::consent::{AnnounceError, ClientConsent};
 use consortium_business_procedures::handover::{self, HandedOver, Spaces};
 use consortium_business_procedures::restore::share_private_fields;
+use consortium_business_procedures::survey;
 use consortium_cli::shared::keys::{Aftermath, ConsentLine, Keys};
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
@@ -28,10 +30,9 @@ use serde_json::{Map, json};
 use self::accept::AcceptArgs;
 use self::readers::ReadersArgs;
 use crate::shared::Business;
-use crate::shared::agreements::prospects::withdraw_orphans;
 use crate::shared::confidential::accept::{Request, remains};
-use crate::shared::confidential::blocked::blocked_by;
-use crate::shared::confidential::{keyring_of, repair};
+use crate::shared::confidential::repair;
+use crate::shared::confidential::{announce, blocked};
 use crate::shared::explain::{Explain, Explained};
 
 #[derive(Debug, Subcommand)]
@@ -90,15 +91,15 @@ impl Keys for Business {
 
     /// Announces its reading key, without which nobody could write a private field for it.
     async fn after_partner_joins(targets: &Targets, identity: SecretKey) -> Result<(), Failure> {
-        let keyring = keyring_of(targets, identity).await?;
-        keyring.announce().await.explained()?;
+        announce(targets, identity).await?;
         Ok(())
     }
 
     async fn after_revocation(targets: &Targets, member: &Member, key: &PublicKey) -> Vec<String> {
         let follow_up = async {
-            withdraw_orphans(targets, &member.identity, key).await?;
-            blocked_by(targets, key).await
+            withdraw_orphans(targets, &member.identity, key, repair::note_withdrawal).await?;
+            let spaces = survey::blocked_by(targets, key).await?;
+            Ok(spaces.iter().map(blocked::problem).collect())
         };
         follow_up.await.unwrap_or_else(|Failure { what, .. }| {
             vec![format!(

@@ -11,7 +11,7 @@ use consortium_cli::shell::{lists, packaged, terminal};
 use consortium_records::Who;
 use serde_json::json;
 
-use crate::shared::confidential::keyring_of;
+use crate::shared::confidential::{announce, keyring_of};
 use crate::shared::explain::Explained;
 
 #[derive(Debug, Args)]
@@ -109,11 +109,7 @@ async fn announce_local(targets: &Targets, member: &Member, added: &[Who]) -> Re
             && let Ok(secret) = keystore.key(name)
             && secret.public() == key
         {
-            keyring_of(targets, secret)
-                .await?
-                .announce()
-                .await
-                .explained()?;
+            announce(targets, secret).await?;
         }
     }
     Ok(())

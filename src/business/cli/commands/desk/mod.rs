@@ -23,6 +23,7 @@ use serde_json::json;
 
 use self::setup::SetupArgs;
 use crate::shared::desk::{bind, read_config};
+use crate::shared::text::joined;
 
 const START_PAUSE: Duration = Duration::from_secs(2);
 
@@ -313,7 +314,7 @@ fn list_tokens(output: Output, dir: &Path) -> Result<(), Failure> {
         }));
 
         let rights = [token.read, token.write, token.approve, token.hide];
-        let rights = rights.map(|spaces| terminal::line(&Vec::from_iter(spaces).join(",")));
+        let rights = rights.map(|spaces| terminal::line(&joined(spaces, ",")));
         rows.push([&[id, token.name][..], &rights, &[or_dash(expires)]].concat());
     }
 

@@ -3,7 +3,6 @@
 use clap::Args;
 use consortium_business_procedures::documents::get::document_of;
 use consortium_business_procedures::documents::{Error, erase};
-use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::output::Output;
@@ -34,8 +33,7 @@ pub(crate) struct EraseArgs {
 
 pub(super) async fn run(common: &Common, args: &EraseArgs) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
-    let client = targets.records_client(args.signing.secret(common)?).await?;
-    let mut writer = Writer::new(&targets, &client, &args.signing);
+    let mut writer = Writer::connect(&targets, args.signing.secret(common)?, &args.signing).await?;
     if let Some(url) = &args.archive {
         writer.read_books(common, url)?;
     }

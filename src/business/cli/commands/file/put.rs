@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::Args;
 use consortium_business_procedures::documents::Error;
 use consortium_business_procedures::documents::put::{Outcome, Put, Request};
-use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::target::Targets;
@@ -13,7 +12,7 @@ use consortium_procedures::RunError;
 use consortium_records::Who;
 
 use crate::commands::file::print;
-use crate::shared::agreements::{self, Proposer};
+use crate::shared::agreements;
 use crate::shared::document_report::printer;
 use crate::shared::explain::Explained;
 use crate::shared::parties::{lifetime, party};
@@ -54,19 +53,19 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
     };
     let trial = request.trial().explained()?;
 
-    let (targets, client) = if args.with.is_empty() {
-        let targets = Targets::find(common)?;
-        let client = targets.records_client(args.signing.secret(common)?).await?;
-        (targets, client)
+    let writer = if args.with.is_empty() {
+        Writer::connect(
+            &Targets::find(common)?,
+            args.signing.secret(common)?,
+            &args.signing,
+        )
+        .await?
     } else {
-        let proposer = Proposer {
-            with: &args.with,
-            signing: &args.signing,
-        };
-        proposer.connect(common, &trial).await?
+        let writer = agreements::proposer(common, &args.with, &args.signing).await?;
+        agreements::refuse_forgettable(&writer.client, &trial).await?;
+        writer
     };
-
-    let writer = Writer::new(&targets, &client, &args.signing).with(args.rewrite);
+    let writer = writer.with(args.rewrite);
     let put = Put::new(&writer.entries, request);
     let result = consortium_procedures::run(put, &mut printer(common)).await;
     let Outcome {
@@ -79,8 +78,9 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
     };
 
     if !args.with.is_empty() {
-        return agreements::announce(common, &client, &args.with, &operation, &submitted).await;
+        return agreements::announce(common, &writer.client, &args.with, &operation, &submitted)
+            .await;
     }
-    judge(&client, &operation, &submitted).await?;
+    judge(&writer.client, &operation, &submitted).await?;
     print(common, &document, Some(submitted.height))
 }

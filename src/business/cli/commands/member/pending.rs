@@ -21,6 +21,7 @@ use consortium_records::{CLOSING_WAIT_SECONDS, Query};
 use crate::shared::confidential::{advice, blocked};
 use crate::shared::effects;
 use crate::shared::rulebook::{plan_json, plan_text};
+use crate::shared::text::joined;
 
 pub(super) async fn collect(
     targets: &Targets,
@@ -102,39 +103,32 @@ fn decision_about(matter: Matter) -> Decision {
             proposer,
             deadline_us,
             summary,
-            obstacle: Some(obstacle),
-        } => Decision {
-            kind: "blocked_agreement",
-            id: Some(id),
-            since: Some(time::write(proposer.time_us)),
-            expires: Some(time::write(deadline_us)),
-            proposer: proposer.signer,
-            description: format!("cannot execute, because {obstacle}: {summary}"),
-            next_step: format!(
-                "withdraw it with `consortium agreement reject {id}`, and propose it again if \
+            obstacle,
+        } => {
+            let expires = time::write(deadline_us);
+            let mut decision = Decision {
+                kind: "agreement",
+                id: Some(id),
+                since: Some(time::write(proposer.time_us)),
+                proposer: proposer.signer,
+                description: format!("until {expires}: {summary}"),
+                expires: Some(expires),
+                next_step: format!(
+                    "answer with `consortium agreement accept {id}`, or with `agreement reject`"
+                ),
+                ..Decision::default()
+            };
+            if let Some(obstacle) = obstacle {
+                decision.kind = "blocked_agreement";
+                decision.description = format!("cannot execute, because {obstacle}: {summary}");
+                decision.next_step = format!(
+                    "withdraw it with `consortium agreement reject {id}`, and propose it again if \
                      you still want it. If the ledger was restored, first try `consortium client \
                      restore`"
-            ),
-            ..Decision::default()
-        },
-        Matter::Agreement {
-            id,
-            proposer,
-            deadline_us,
-            summary,
-            obstacle: None,
-        } => Decision {
-            kind: "agreement",
-            id: Some(id),
-            since: Some(time::write(proposer.time_us)),
-            expires: Some(time::write(deadline_us)),
-            proposer: proposer.signer,
-            description: format!("until {}: {summary}", time::write(deadline_us)),
-            next_step: format!(
-                "answer with `consortium agreement accept {id}`, or with `agreement reject`"
-            ),
-            ..Decision::default()
-        },
+                );
+            }
+            decision
+        }
         Matter::BlockedSpace(space) => Decision {
             kind: "space",
             description: blocked::problem(&space),
@@ -209,7 +203,7 @@ fn decision_about(matter: Matter) -> Decision {
             kind: "readers",
             description: format!(
                 "give {} access to {}, as the rulebook says",
-                Vec::from_iter(readers.iter().map(ToString::to_string)).join(","),
+                joined(readers, ","),
                 advice::word(&prefix)
             ),
             next_step: format!(

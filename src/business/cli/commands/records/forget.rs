@@ -3,7 +3,6 @@
 use clap::Args;
 use consortium_api::Wait;
 use consortium_business_procedures::documents::erase::{self, Gap, Kept};
-use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::error_probability;
 use consortium_cli::shared::membership::vote::Preview;
 use consortium_cli::shared::outcome::{Kind, describe, table_with};
@@ -13,12 +12,12 @@ use consortium_cli::shell::output::{say, warn};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
 use consortium_cli::shell::values::key_of;
-use consortium_client::Options;
 use consortium_client::entries::ErasableParts;
 
 use crate::shared::application_ballot::move_application;
 use crate::shared::document_report::how_to_erase;
 use crate::shared::rejection::judge;
+use crate::shared::text::joined;
 use crate::shared::writer::Writer;
 
 const ERASING: &str = "note: running members erase the values now, and offline members erase \
@@ -49,10 +48,6 @@ pub(crate) struct ForgetArgs {
 pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
     let key = key_of(&args.key, args.hex)?;
     let targets = Targets::find(common)?;
-    let options = Options {
-        limit: targets.limit,
-        ..Options::default()
-    };
 
     // A ballot publishes the key, so it must pass the checks of a direct erasure.
     let secret = if args.vote {
@@ -60,26 +55,21 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     } else {
         args.signing.secret(common)?
     };
-    let client = targets.records_client_of(secret, options).await?;
-    let mut writer = Writer::new(&targets, &client, &args.signing);
-    if let Some(url) = &args.archive
-        && targets.genesis.is_some()
-    {
-        writer.read_books(common, url)?;
-    }
-
+    let mut writer = Writer::connect(&targets, secret, &args.signing).await?;
     if targets.genesis.is_some() {
-        let parts = writer.entries.parts_to_forget(&key).await;
-        if let Some(parts) = parts.map_err(|error| writer.failure(error))? {
+        if let Some(url) = &args.archive {
+            writer.read_books(common, url)?;
+        }
+
+        if let Some(parts) = writer.explain(writer.entries.parts_to_forget(&key).await)? {
             if args.vote {
                 return Err(needs_vote_on_each(&parts));
             }
-            return forget_fields(common, &targets, &writer, &key, parts).await;
+            return forget_fields(common, &writer, &key, parts).await;
         }
     }
 
-    let checked = writer.entries.check_forget(&key).await;
-    let (checked, is_key_unchecked) = checked.map_err(|error| writer.failure(error))?;
+    let (checked, is_key_unchecked) = writer.explain(writer.entries.check_forget(&key).await)?;
 
     let warn_if_unchecked = || {
         if is_key_unchecked {
@@ -117,7 +107,7 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     error_probability::print(common, &submitted, chance, || {
         table_with(&submitted, result)
     })?;
-    judge(&client, operation, &submitted).await?;
+    judge(&writer.client, operation, &submitted).await?;
 
     note_kept(erase::after_forget(&writer.entries, documents, None).await);
     warn_if_unchecked();
@@ -134,20 +124,19 @@ fn needs_vote_on_each(parts: &ErasableParts) -> Failure {
     Failure::refused(
         ErrorName::NotForgettable,
         "the private fields of this record are stored under other keys, so no ballot was opened",
-        format!("vote on each of {}", Vec::from_iter(keys).join(", ")),
+        format!("vote on each of {}", joined(keys, ", ")),
     )
 }
 
 /// Erases the erasable private fields in all versions of the record at `key`.
 async fn forget_fields(
     common: &Common,
-    targets: &Targets,
     writer: &Writer,
     key: &[u8],
     parts: ErasableParts,
 ) -> Result<(), Failure> {
     if parts.own.is_empty() {
-        let others = Vec::from_iter(parts.other_companies).join(", ");
+        let others = joined(parts.other_companies, ", ");
         let key = terminal::bytes(key);
         return Err(Failure::refused(
             ErrorName::Denied,
@@ -159,10 +148,9 @@ async fn forget_fields(
     }
 
     let documents = erase::erasable_in(&writer.entries, key, Some(&parts)).await;
-    let written = writer.entries.forget(key).await;
-    let written = written.map_err(|error| writer.failure(error))?;
+    let written = writer.explain(writer.entries.forget(key).await)?;
     if let Some(submitted) = written.submitted {
-        let chance = error_probability::current(targets).await;
+        let chance = error_probability::current(&writer.targets).await;
         error_probability::print(common, &submitted, chance, || {
             table_with(&submitted, Some("ok".into()))
         })?;
@@ -179,7 +167,7 @@ async fn forget_fields(
         return Ok(());
     }
 
-    let others = terminal::line(&Vec::from_iter(written.unerased_by).join(", "));
+    let others = terminal::line(&joined(written.unerased_by, ", "));
     let next = format!("ask {others} to run this command too");
     let what = "the erasure is incomplete, because other companies have versions of their own";
     Err(Failure::refused(ErrorName::ErasureIncomplete, what, next))

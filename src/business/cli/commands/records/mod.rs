@@ -34,71 +34,15 @@ pub(crate) enum RecordsCommand {
     Space(SpaceCommand),
     /// List the keys that start with a prefix, with their values.
     #[command(after_help = "Example:  consortium list invoices/ --at 2026-12-31 --certified")]
-    List {
-        /// The prefix to list [default: all keys].
-        #[arg(default_value = "", hide_default_value = true)]
-        prefix: String,
-        /// Start at this key.
-        #[arg(long, value_name = "KEY")]
-        from: Option<String>,
-        /// List the records as of this block height or time (UTC unless it has an offset).
-        #[arg(long, value_name = "HEIGHT|TIME")]
-        at: Option<Moment>,
-        /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
-        #[arg(long)]
-        reveal: bool,
-        #[command(flatten)]
-        figures: TotalsOptions,
-        #[command(flatten)]
-        how: Reading,
-        #[command(flatten)]
-        reader: ReadAs,
-    },
+    List(ListArgs),
     /// Show the versions of a key or prefix with their times and signers, newest first.
     #[command(after_help = "Examples:
   consortium history invoices/17 --proof history.proof
   consortium history --prefix packs/B7/ --proof batch.proof")]
-    History {
-        /// The key whose versions to show.
-        #[arg(required_unless_present = "prefix")]
-        key: Option<String>,
-        /// Show all keys that start with this prefix. With --proof, one file proves all pages.
-        #[arg(long, conflicts_with_all = ["key", "from"])]
-        prefix: Option<String>,
-        /// Start at this version and continue with older ones.
-        #[arg(long, value_name = "VERSION", conflicts_with = "at")]
-        from: Option<u64>,
-        /// Show only the versions up to this block height or time.
-        #[arg(long, value_name = "HEIGHT|TIME")]
-        at: Option<Moment>,
-        /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
-        #[arg(long)]
-        reveal: bool,
-        #[command(flatten)]
-        how: Reading,
-        #[command(flatten)]
-        reader: ReadAs,
-    },
+    History(HistoryArgs),
     /// Show the keys that changed between two block heights or times.
     #[command(after_help = "Example:  consortium diff 2026-12-01 2027-01-01 --prefix invoices/")]
-    Diff {
-        /// The earlier block height or time.
-        #[arg(value_name = "FROM")]
-        since: Moment,
-        /// The later block height or time [default: now].
-        #[arg(value_name = "TO")]
-        until: Option<Moment>,
-        /// Show only keys that start with this prefix.
-        #[arg(long, default_value = "", hide_default_value = true)]
-        prefix: String,
-        /// Start at this key.
-        #[arg(long, value_name = "KEY")]
-        from: Option<String>,
-        #[command(flatten)]
-        how: Reading,
-        #[command(flatten)]
-        reader: ReadAs,
-    },
+    Diff(DiffArgs),
     /// Erase all values of a forgettable key (owner only), or its erasable fields.
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
     Forget(ForgetArgs),
@@ -108,6 +52,71 @@ pub(crate) enum RecordsCommand {
         #[command(subcommand)]
         command: Option<quota::QuotaCommand>,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    /// The prefix to list [default: all keys].
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Start at this key.
+    #[arg(long, value_name = "KEY")]
+    from: Option<String>,
+    /// List the records as of this block height or time (UTC unless it has an offset).
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    at: Option<Moment>,
+    /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
+    #[arg(long)]
+    reveal: bool,
+    #[command(flatten)]
+    figures: TotalsOptions,
+    #[command(flatten)]
+    how: Reading,
+    #[command(flatten)]
+    reader: ReadAs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// The key whose versions to show.
+    #[arg(required_unless_present = "prefix")]
+    key: Option<String>,
+    /// Show all keys that start with this prefix. With --proof, one file proves all pages.
+    #[arg(long, conflicts_with_all = ["key", "from"])]
+    prefix: Option<String>,
+    /// Start at this version and continue with older ones.
+    #[arg(long, value_name = "VERSION", conflicts_with = "at")]
+    from: Option<u64>,
+    /// Show only the versions up to this block height or time.
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    at: Option<Moment>,
+    /// Show forgettable values instead of their digests. 'forget' cannot erase the output.
+    #[arg(long)]
+    reveal: bool,
+    #[command(flatten)]
+    how: Reading,
+    #[command(flatten)]
+    reader: ReadAs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DiffArgs {
+    /// The earlier block height or time.
+    #[arg(value_name = "FROM")]
+    since: Moment,
+    /// The later block height or time [default: now].
+    #[arg(value_name = "TO")]
+    until: Option<Moment>,
+    /// Show only keys that start with this prefix.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Start at this key.
+    #[arg(long, value_name = "KEY")]
+    from: Option<String>,
+    #[command(flatten)]
+    how: Reading,
+    #[command(flatten)]
+    reader: ReadAs,
 }
 
 impl RecordsCommand {
@@ -183,64 +192,21 @@ pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(),
         RecordsCommand::Forget(args) => forget::forget(common, args).await,
         RecordsCommand::Quota { command } => quota::run(common, command.as_ref()).await,
         RecordsCommand::Space(command) => space::run(common, command).await,
-        RecordsCommand::List {
-            prefix,
-            from,
-            at,
-            figures,
-            how,
-            reader,
-            ..
-        } if figures.totals => {
-            let range = how.range(prefix, from.as_deref())?;
-            Box::pin(read::totals(common, range, *at, figures.month, how, reader)).await
+        RecordsCommand::List(args) if args.figures.totals => {
+            Box::pin(read::totals(common, args)).await
         }
-        RecordsCommand::List {
-            prefix,
-            from,
-            at,
-            reveal,
-            how,
-            reader,
-            ..
-        } => {
-            let query = Query::List(how.range(prefix, from.as_deref())?, *at);
-            read::print(common, query, how, reader, *reveal).await
+        RecordsCommand::List(args) => {
+            let query = Query::List(args.how.range(&args.prefix, args.from.as_deref())?, args.at);
+            read::print(common, query, &args.how, &args.reader, args.reveal).await
         }
-        RecordsCommand::History {
-            key: None,
-            prefix,
-            at,
-            reveal,
-            how,
-            reader,
-            ..
-        } => {
-            let range = how.range(prefix.as_deref().unwrap_or_default(), None)?;
-            read::histories(common, range, *at, how, reader, *reveal).await
-        }
-        RecordsCommand::History {
-            key: Some(key),
-            from,
-            at,
-            reveal,
-            how,
-            reader,
-            ..
-        } => {
-            let key = key_of(key, how.hex)?;
-            read::history(common, key, *from, *at, how, reader, *reveal).await
-        }
-        RecordsCommand::Diff {
-            since,
-            until,
-            prefix,
-            from,
-            how,
-            reader,
-        } => {
-            let query = Query::Diff(how.range(prefix, from.as_deref())?, *since, *until);
-            read::print(common, query, how, reader, false).await
+        RecordsCommand::History(args) => match &args.key {
+            Some(key) => read::history(common, key_of(key, args.how.hex)?, args).await,
+            None => read::histories(common, args).await,
+        },
+        RecordsCommand::Diff(args) => {
+            let range = args.how.range(&args.prefix, args.from.as_deref())?;
+            let query = Query::Diff(range, args.since, args.until);
+            read::print(common, query, &args.how, &args.reader, false).await
         }
     }
 }

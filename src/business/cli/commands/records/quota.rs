@@ -14,7 +14,6 @@ use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::output::{Output, say, table};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
-use consortium_client::Options;
 use consortium_membership::register::ShareChange;
 use consortium_records::Operation;
 
@@ -154,12 +153,8 @@ pub(crate) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Resu
             Ok(())
         }
         Some(QuotaCommand::Finish { signing }) => {
-            let options = Options {
-                limit: targets.limit,
-                ..Options::default()
-            };
             let client = targets
-                .records_client_of(signing.or_member(common, None)?, options)
+                .records_client(signing.or_member(common, None)?)
                 .await?;
 
             let usage = finish(&targets, &client).await?;

@@ -20,12 +20,13 @@ use consortium_client::Page;
 use consortium_client::confidential::is_private;
 use consortium_client::entries::{self, QueryOptions};
 use consortium_records::{
-    Answer, Closing, LIMIT_MAX, Moment, Next, Query, Range, is_for_fields, references_in,
+    Answer, Closing, LIMIT_MAX, Moment, Next, Query, is_for_fields, references_in,
 };
-use consortium_rulebook::{Month, Rulebook};
+use consortium_rulebook::Rulebook;
 use consortium_sheets::Fields;
 use indicatif::ProgressBar;
 
+use super::{HistoryArgs, ListArgs};
 use crate::commands::records::Reading;
 use crate::shared::entry_reader::{EntryReader, ReadAs};
 use crate::shared::figures::Question;
@@ -41,12 +42,11 @@ async fn print_all(
     reader: &EntryReader<'_>,
     query: Query,
     how: &Reading,
-    reveals: bool,
 ) -> Result<usize, Failure> {
     let source = reader.source;
     let has_columns = how.fields && Output::new(common).is_csv();
     let mut options = QueryOptions::default();
-    options.keeps_digests = !reveals && !has_columns;
+    options.keeps_digests = !reader.reveals && !has_columns;
     options.is_for_proof = how.proof.is_some();
 
     let is_plain = options.keeps_digests && !options.is_for_proof && !how.certified;
@@ -59,15 +59,12 @@ async fn print_all(
         (pages, _) => pages?,
     };
     reader.report(&pages);
-    if let Some(path) = &how.proof {
-        source
-            .write_proof(path, &pages.page().proof, how.neighbours.choice())
-            .await?;
-    }
+    source
+        .write_proof(how.proof.as_deref(), &pages.page().proof, how.neighbours)
+        .await?;
 
     let output = Output::new(common);
-    let is_certified = source.genesis().is_some();
-    let mut listing = Listing::new(output, how.locale(), pages.page(), is_certified);
+    let mut listing = Listing::new(output, how.locale(), pages.page(), source);
     let hides_fields = hides_field_spaces(&query, how);
     if output.is_csv() {
         let rulebook = rulebook_with_unenforced_fields(reader, &query).await;
@@ -96,9 +93,8 @@ async fn print_all(
         say("note: --fields has no effect without -o csv");
     }
 
-    let print = |query: &Query, answer: &Answer, remarks: &PageRemarks| {
-        listing.with_remarks(query, answer, remarks)
-    };
+    let print =
+        |query: &Query, answer: &Answer, remarks: &PageRemarks| listing.add(query, answer, remarks);
     let Walked {
         items,
         skipped,
@@ -188,7 +184,7 @@ async fn print_agreed(
             .flat_map(|version| &version.value)
             .any(|value| references_in(value).is_some());
 
-        listing.answer(&query, &page.answer)?;
+        listing.add(&query, &page.answer, &PageRemarks::new())?;
         if is_export(output) {
             listing.gaps.add_stored(&query, &page.answer);
         }
@@ -310,7 +306,7 @@ async fn advance(
     skipped: &mut Vec<Closing>,
 ) -> Result<bool, Failure> {
     let has_next = pages.next_page(limit).await;
-    if !has_next.map_err(|error| reader.failure(error))? {
+    if !reader.explain(has_next)? {
         return Ok(false);
     }
 
@@ -405,19 +401,14 @@ pub(crate) async fn print(
         reader.check_start(range).await?;
     }
 
-    print_all(common, &reader, query, how, reveals).await?;
+    print_all(common, &reader, query, how).await?;
     Ok(())
 }
 
 /// Prints the figures of the records in `range`.
-pub(crate) async fn totals(
-    common: &Common,
-    range: Range,
-    at: Option<Moment>,
-    month: Option<Month>,
-    how: &Reading,
-    reader: &ReadAs,
-) -> Result<(), Failure> {
+pub(crate) async fn totals(common: &Common, args: &ListArgs) -> Result<(), Failure> {
+    let how = &args.how;
+    let range = how.range(&args.prefix, args.from.as_deref())?;
     if !range.from.is_empty() || how.limit.is_some() || how.proof.is_some() {
         return Err(Failure::usage(
             ErrorName::Unsupported,
@@ -429,11 +420,11 @@ pub(crate) async fn totals(
 
     // The records that are added up lie in other spaces.
     let source = ReadSource::find(common, &how.source, true).await?;
-    let reader = reader.of(common, &source, b"").await?;
+    let reader = args.reader.of(common, &source, b"").await?;
     let question = Question {
         reader: &reader,
-        at,
-        month,
+        at: args.at,
+        month: args.figures.month,
         partial: how.partial,
     };
     question
@@ -446,21 +437,21 @@ pub(crate) async fn totals(
 pub(crate) async fn history(
     common: &Common,
     key: Bytes,
-    mut from: Option<u64>,
-    at: Option<Moment>,
-    how: &Reading,
-    reader: &ReadAs,
-    reveals: bool,
+    args: &HistoryArgs,
 ) -> Result<(), Failure> {
+    let how = &args.how;
     let source = how.source(common, &key).await?;
-    let mut reader = reader.of(common, &source, &key).await?;
-    reader.reveals = reveals;
+    let mut reader = args.reader.of(common, &source, &key).await?;
+    reader.reveals = args.reveal;
 
-    if at.is_some() {
+    let mut from = args.from;
+    if args.at.is_some() {
         let mut options = QueryOptions::default();
         options.keeps_digests = true;
 
-        let then = reader.query(Query::Get(key.clone(), at), options).await?;
+        let then = reader
+            .query(Query::Get(key.clone(), args.at), options)
+            .await?;
         let entry = then.page_entries().first();
         from = Some(entry.and_then(|entry| entry.version).unwrap_or(0));
     }
@@ -468,7 +459,7 @@ pub(crate) async fn history(
     let shown = terminal::bytes(&key);
     let limit = how.page_limit(0);
     let query = Query::History { key, from, limit };
-    match print_all(common, &reader, query, how, reveals).await? {
+    match print_all(common, &reader, query, how).await? {
         0 => Err(Failure::refused(
             ErrorName::NoVersion,
             format!("{shown} has no retained version in that range"),
@@ -483,26 +474,19 @@ pub(crate) async fn history(
 }
 
 /// Prints the versions of all keys in `range`, up to the block height or time `at`.
-pub(crate) async fn histories(
-    common: &Common,
-    range: Range,
-    mut at: Option<Moment>,
-    how: &Reading,
-    reader: &ReadAs,
-    reveals: bool,
-) -> Result<(), Failure> {
+pub(crate) async fn histories(common: &Common, args: &HistoryArgs) -> Result<(), Failure> {
+    let how = &args.how;
+    let range = how.range(args.prefix.as_deref().unwrap_or_default(), None)?;
     let source = how.source(common, &range.prefix).await?;
-    let mut reader = reader.of(common, &source, &range.prefix).await?;
-    reader.reveals = reveals;
+    let mut reader = args.reader.of(common, &source, &range.prefix).await?;
+    reader.reveals = args.reveal;
 
+    let mut at = args.at;
     if let Some(path) = &how.proof {
-        let entries = match at {
-            Some(moment) => reader.entries.at(moment),
-            None => reader.entries.clone(),
-        };
-        let entries = entries.with_neighbours(how.neighbours.choice());
-        let file = entries.prove_histories(&range.prefix).await;
-        let file = file.map_err(|error| reader.failure(error))?;
+        let entries = reader
+            .entries_at(at)
+            .with_neighbours(how.neighbours.choice());
+        let file = reader.explain(entries.prove_histories(&range.prefix).await)?;
         packaged::write_file(path, file.to_json())?;
 
         let public = reader.public_prefix(&range.prefix).await?;
@@ -525,6 +509,6 @@ pub(crate) async fn histories(
     how.certified |= how.proof.take().is_some();
     let version = None;
     let query = Query::Histories { range, version, at };
-    print_all(common, &reader, query, &how, reveals).await?;
+    print_all(common, &reader, query, &how).await?;
     Ok(())
 }

@@ -11,7 +11,7 @@ use consortium_cli::shell::values::key_of;
 use consortium_cli::shell::{lists, terminal};
 use consortium_client::confidential::{Change, Keyring, Names, PRIVATE, fingerprint};
 use consortium_crypto::PublicKey;
-use consortium_records::{ConfidentialSpace, NewSpace, Query, Range, Who};
+use consortium_records::{ConfidentialSpace, NewSpace, Query, Who};
 use serde_json::json;
 
 use crate::shared::confidential::advice::{self, explain};
@@ -164,7 +164,8 @@ impl NewReaders {
             .create_space(space, &self.readers, names)
             .await
             .explained()?;
-        finish(common, &reader, &keyring, prefix, &submitted).await?;
+        check(&keyring, &submitted).await?;
+        print(common, &reader, prefix).await?;
 
         let risk = if is_forgettable {
             "A reader's stolen key opens the encrypted values until they are forgotten"
@@ -197,10 +198,8 @@ impl ReaderChanges {
         is_last: bool,
     ) -> Result<(), Failure> {
         let reader = Reader::find(common, true).await?;
-        let spaces = reader
-            .first(Query::Spaces(Range::of(prefix.clone())))
-            .await?;
-        let owner = spaces.answer.spaces.first().map(|space| &space.owner);
+        let spaces = reader.spaces(&prefix).await?;
+        let owner = spaces.first().map(|space| &space.owner);
         // The ledger remembers only one request of each joint owner.
         if !is_last && owner.is_some_and(Who::is_joint) {
             let what = "joint owners cannot change the readers together with anything else";
@@ -231,39 +230,23 @@ impl ReaderChanges {
 
         let submitted = keyring.change_readers(&prefix, &change).await;
         let submitted = submitted.map_err(|error| explain(error, signing.name()))?;
+        check(&keyring, &submitted).await?;
         if is_last {
-            finish(common, &reader, &keyring, prefix, &submitted).await
-        } else {
-            check(&keyring, &submitted).await
+            print(common, &reader, prefix).await?;
         }
+        Ok(())
     }
 }
 
 async fn check(keyring: &Keyring, submitted: &Submitted) -> Result<(), Failure> {
     judge(keyring.client(), &[], submitted).await?;
-    if let Some(waiting) = submitted
-        .result
-        .as_ref()
-        .filter(|result| !result.value.is_empty())
-    {
-        let waiting = &waiting.value;
+    if let Some(waiting) = awaited_owners(submitted) {
         say(format!(
             "note: the space is owned jointly and its readers are unchanged so far. It is \
              {waiting} to run the same command"
         ));
     }
     Ok(())
-}
-
-async fn finish(
-    common: &Common,
-    reader: &Reader,
-    keyring: &Keyring,
-    prefix: Bytes,
-    submitted: &Submitted,
-) -> Result<(), Failure> {
-    check(keyring, submitted).await?;
-    print(common, reader, prefix).await
 }
 
 async fn print(common: &Common, reader: &Reader, prefix: Bytes) -> Result<(), Failure> {
@@ -334,4 +317,10 @@ fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure
         let rows = table(&["reader", "from_epoch", "key"], &Vec::from_iter(rows));
         format!("{head}\n\n{rows}")
     })
+}
+
+/// Returns the words that name the joint owners who have yet to ask for the same change.
+pub(super) fn awaited_owners(submitted: &Submitted) -> Option<&str> {
+    let result = submitted.result.as_ref()?;
+    (!result.value.is_empty()).then_some(&result.value)
 }

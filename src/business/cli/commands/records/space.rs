@@ -23,11 +23,10 @@ use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::values::key_of;
 use consortium_cli::shell::{lists, terminal};
-use consortium_client::{Client, Options};
-use consortium_crypto::SecretKey;
+use consortium_client::Client;
 use consortium_records::unstable::is_for_programs;
 use consortium_records::{
-    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
+    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Rules, Space, SpaceChange, Who,
 };
 use consortium_rulebook::Rulebook;
 use serde_json::json;
@@ -41,6 +40,7 @@ use crate::shared::reads::source::ReadSource;
 use crate::shared::rejection::rejection;
 use crate::shared::rules::warnings::Access;
 use crate::shared::rules::{file, frozen};
+use crate::shared::text::joined;
 use crate::shared::{page_tables, private_fields};
 
 pub(super) const HELP: &str = "\
@@ -187,7 +187,7 @@ impl Terms {
 /// Parses an owner. The ledger wants joint owners in sorted order.
 fn owner(text: &str) -> Result<Who, String> {
     let members: BTreeSet<&str> = text.split(',').map(str::trim_ascii).collect();
-    let sorted = Vec::from_iter(members).join(",");
+    let sorted = joined(members, ",");
     if sorted.contains(',') && (sorted.len() > NAME_BYTES_MAX || sorted.contains('/')) {
         return Err(format!(
             "joint owners must be members, whose names and commas \
@@ -398,7 +398,7 @@ async fn create(
 
     if let Some(path) = &terms.rules {
         let rules = file::some_rules(path)?;
-        let source = members(common).await?;
+        let source = ReadSource::Members(Box::new(Reader::find(common, false).await?));
         let own = Access {
             prefix: &prefix,
             rules: &new.rules,
@@ -434,8 +434,11 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
 
     let claim = Operation::ClaimSpace(prefix.clone(), new.rules.clone());
     let reader = Reader::find(common, false).await?;
-    check_names(&reader, &bytes_of(&claim)?).await?;
-    let client = client_of(&reader, signing.or_member(common, None)?).await?;
+    check_names(&reader, &claim).await?;
+    let client = reader
+        .targets
+        .records_client(signing.or_member(common, None)?)
+        .await?;
 
     let own = BTreeSet::from([Who::Key(client.public())]);
     let opening = SpaceChange {
@@ -476,10 +479,9 @@ async fn prepare_rules(
     is_dry_run: bool,
 ) -> Result<Option<Operation>, Failure> {
     let rules = file::rules(path)?;
-    let source = members(common).await?;
-
-    let listed = source.first(Query::Spaces(Range::of(prefix.clone())));
-    let spaces = listed.await?.answer.spaces;
+    let reader = Reader::find(common, false).await?;
+    let spaces = reader.spaces(prefix).await?;
+    let source = ReadSource::Members(Box::new(reader));
     let space = spaces.iter().find(|space| space.prefix == prefix);
     let space = space.ok_or_else(no_space)?;
 
@@ -514,11 +516,6 @@ async fn prepare_rules(
     Ok(None)
 }
 
-async fn members(common: &Common) -> Result<ReadSource, Failure> {
-    let reader = Reader::find(common, false).await?;
-    Ok(ReadSource::Members(Box::new(reader)))
-}
-
 /// Returns the rulebook in effect if it governs the space at `prefix`. If this key cannot read it,
 /// the members still enforce it.
 async fn governing_rulebook(
@@ -530,8 +527,7 @@ async fn governing_rulebook(
     }
 
     let reader = Reader::find(common, false).await?;
-    let entries = reader.targets.records_asks().entries(&reader.rules);
-    Ok(entries.rulebook().await.ok().flatten())
+    Ok(reader.entries().rulebook().await.ok().flatten())
 }
 
 /// Fails if only a rulebook may create or change the space at `prefix`. A ballot would otherwise
@@ -574,20 +570,13 @@ async fn propose(
     // Validate the prefix before opening the ballot. The operation executes only with the last
     // vote, so without this check only the last voter would see the error.
     let reader = Reader::find(common, false).await?;
-    let found = reader
-        .first(Query::Spaces(Range::of(prefix.clone())))
-        .await?;
-    if found
-        .answer
-        .spaces
-        .iter()
-        .all(|space| space.prefix != prefix)
-    {
+    let found = reader.spaces(&prefix).await?;
+    if found.iter().all(|space| space.prefix != prefix) {
         return Err(no_space());
     }
 
-    check_names(&reader, &encoded).await?;
-    warn_of_removal(&operation, &found.answer.spaces);
+    check_names(&reader, &operation).await?;
+    warn_of_removal(&operation, &found);
     move_application(&signing.of_member(common)?, encoded, preview).await
 }
 
@@ -627,31 +616,26 @@ async fn submit(
     signing: &Signing,
     rule_file: Option<&Path>,
 ) -> Result<(), Failure> {
-    let encoded = bytes_of(operation)?;
+    // A wrong operation is reported before any request.
+    bytes_of(operation)?;
     let reader = Reader::find(common, false).await?;
 
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
     // error if the ledger does not run the `records` application.
-    let query = Query::Spaces(Range::of(prefix.clone()));
-    let before = reader.first(query).await?.answer.spaces;
-    check_names(&reader, &encoded).await?;
+    let before = reader.spaces(&prefix).await?;
+    check_names(&reader, operation).await?;
     warn_of_removal(operation, &before);
 
     let owner = before
         .first()
         .and_then(|space| space.owner.accounts().next());
-    let client = client_of(&reader, signing.or_member(common, owner)?).await?;
+    let client = reader
+        .targets
+        .records_client(signing.or_member(common, owner)?)
+        .await?;
 
     let after = execute(&reader, &client, &prefix, operation, rule_file).await?;
     print(common, &after)
-}
-
-async fn client_of(reader: &Reader, secret: SecretKey) -> Result<Client, Failure> {
-    let options = Options {
-        limit: reader.targets.limit,
-        ..Options::default()
-    };
-    Ok(reader.targets.records_client_of(secret, options).await?)
 }
 
 fn print(common: &Common, spaces: &[Space]) -> Result<(), Failure> {
@@ -688,8 +672,7 @@ async fn execute(
         crate::shared::quota::finish(&reader.targets, client).await?;
     }
 
-    let query = Query::Spaces(Range::of(prefix.clone()));
-    let after = reader.first(query).await?.answer.spaces;
+    let after = reader.spaces(prefix).await?;
     if is_claim && after.iter().all(|space| space.prefix != prefix) {
         return Err(Failure::refused(
             ErrorName::Occupied,
@@ -698,12 +681,7 @@ async fn execute(
         ));
     }
 
-    if let Some(waiting) = submitted
-        .result
-        .as_ref()
-        .filter(|result| !result.value.is_empty())
-    {
-        let waiting = &waiting.value;
+    if let Some(waiting) = readers::awaited_owners(&submitted) {
         say(format!(
             "note: the space is owned jointly and is unchanged so far. It is {waiting} to \
              run the same command"
@@ -723,12 +701,10 @@ async fn execute(
 /// The ledger itself would not catch the mistake in time. It accepts client names that are not
 /// registered yet. It rejects an unknown member only when the operation executes, which for a
 /// ballot is after the last vote.
-async fn check_names(reader: &Reader, operation: &[u8]) -> Result<(), Failure> {
-    let named: Vec<Who> = match Operation::from_bytes(operation) {
-        Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => {
-            rules.writers.into_iter().collect()
-        }
-        Ok(Operation::CreateSpaceWith(new)) => new.rules.writers.into_iter().collect(),
+async fn check_names(reader: &Reader, operation: &Operation) -> Result<(), Failure> {
+    let named = match Operation::from_bytes(&bytes_of(operation)?) {
+        Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => rules.writers,
+        Ok(Operation::CreateSpaceWith(new)) => new.rules.writers,
         Ok(Operation::ChangeSpace(_, change)) => {
             change.add_writers.into_iter().chain(change.owner).collect()
         }
@@ -745,12 +721,9 @@ async fn check_names(reader: &Reader, operation: &[u8]) -> Result<(), Failure> {
     }
 
     let named = named.iter().filter(|who| who.member().is_some());
-    let names: Vec<String> = named.map(ToString::to_string).collect();
-    let names: Vec<String> = names
-        .iter()
-        .flat_map(|name| name.split(','))
-        .map(str::to_owned)
-        .collect();
+    // A joint owner has several names.
+    let names = joined(named, ",");
+    let names = Vec::from_iter(names.split_terminator(',').map(str::to_owned));
     signers::note_unknown_signers(&reader.targets, &names).await;
     Ok(())
 }

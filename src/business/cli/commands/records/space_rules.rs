@@ -20,9 +20,10 @@ use consortium_rules::RuleSet;
 use crate::commands::records::{Reading, read};
 use crate::shared::closing::listing::{closings, closings_table, requests, requests_table};
 use crate::shared::entry_reader::ReadAs;
-use crate::shared::listing::Listing;
+use crate::shared::listing::{Listing, PageRemarks};
 use crate::shared::private_fields::leave_out_field_spaces;
 use crate::shared::reads::source::ReadSource;
+use crate::shared::rejection::prefix_argument;
 use crate::shared::rule_text::as_file;
 use crate::shared::rules::warnings::{self, Access};
 
@@ -109,8 +110,7 @@ async fn current(
     let query = Query::Rules(prefix.clone(), None);
     let mut page = None;
     if let ReadSource::Members(reader) = source {
-        let members = reader.targets.records_asks();
-        let found = members.query(query.clone(), &reader.rules).await;
+        let found = reader.query(query.clone()).await;
         page = found.ok().filter(|page| page.height >= listed.height);
     }
 
@@ -171,15 +171,11 @@ async fn start(
     page: &Page,
     how: &Reading,
 ) -> Result<Listing, Failure> {
-    if let Some(path) = &how.proof {
-        source
-            .write_proof(path, &page.proof, how.neighbours.choice())
-            .await?;
-    }
-
-    let is_certified = source.genesis().is_some();
-    let mut listing = Listing::new(Output::new(common), how.locale(), page, is_certified);
-    listing.page(page)?;
+    source
+        .write_proof(how.proof.as_deref(), &page.proof, how.neighbours)
+        .await?;
+    let mut listing = Listing::new(Output::new(common), how.locale(), page, source);
+    listing.add(&page.query, &page.answer, &PageRemarks::new())?;
     Ok(listing)
 }
 
@@ -235,11 +231,7 @@ pub(crate) async fn warn(
 
 /// Returns the command that asks the members to vote for the rules in `file`.
 pub(crate) fn vote_command(prefix: &[u8], file: &Path) -> Piece {
-    let text = str::from_utf8(prefix).ok();
-    let prefix = match text.filter(|text| terminal::is_plain(text) && !text.starts_with('-')) {
-        Some(text) => word(Path::new(text)),
-        None => format!("--hex {}", hex::encode(prefix)),
-    };
+    let prefix = prefix_argument(prefix);
     let file = word(file);
     on_ledger(format!("space change {prefix} --rules {file} --vote"))
 }

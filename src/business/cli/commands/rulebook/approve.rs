@@ -5,9 +5,9 @@ use std::path::Path;
 use consortium_business_procedures::rulebook::{
     self, Approval, Depth, Outcome, Plan, Records, missing_in_words, possible_readers,
 };
-use consortium_cli::shell::failure::{ErrorName, Failure};
+use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::{Common, Signing};
-use consortium_cli::shell::output::{Output, confirm, say};
+use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
 use consortium_crypto::{Digest, SecretKey};
@@ -19,8 +19,9 @@ use serde_json::json;
 use crate::commands::rulebook::check;
 use crate::commands::rulebook::plan::{self, Named};
 use crate::shared::confidential::announce_local;
-use crate::shared::explain::Explained;
+use crate::shared::explain::{Explained, ask};
 use crate::shared::rulebook::{plan_json, plan_text};
+use crate::shared::text::joined;
 
 pub(super) async fn propose(
     common: &Common,
@@ -100,13 +101,12 @@ async fn sign(
 
     let home = Home::from_environment(None);
     let approval = Approval::new(records, &home, identity, plan, id).explained()?;
-    if plan.already_in_effect().is_none() && !confirm("Approve this rulebook?") {
-        let next = "repeat the command and answer y to approve it";
-        return Err(Failure::refused(
-            ErrorName::NotConfirmed,
+    if plan.already_in_effect().is_none() {
+        ask(
+            "Approve this rulebook?",
             "nothing was approved",
-            next,
-        ));
+            "approve it",
+        )?;
     }
 
     let changed = plan.transitions.iter().filter(|each| each.is_change());
@@ -169,8 +169,7 @@ fn print_outcome(common: &Common, outcome: &Outcome, plan: Option<&Plan>) -> Res
 }
 
 fn names<'a>(readers: impl IntoIterator<Item = &'a Who>) -> String {
-    let names = Vec::from_iter(readers.into_iter().map(Who::to_string));
-    terminal::line(&names.join(", "))
+    terminal::line(&joined(readers, ", "))
 }
 
 pub(super) async fn reject(

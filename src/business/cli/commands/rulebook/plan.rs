@@ -13,6 +13,7 @@ use consortium_rulebook::unpinned;
 use crate::commands::rulebook::check;
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::rulebook::{plan_json, plan_text};
+use crate::shared::text::joined;
 
 /// A shorter start of an id could be matched by another proposal that was made for the purpose.
 const ID_DIGITS_MIN: usize = 12;
@@ -57,7 +58,7 @@ impl Named {
 
         let each =
             |proposed: &Proposed| format!("{} of {}", proposed.open.id, proposed.open.proposer);
-        let all = Vec::from_iter(found.iter().map(each)).join(", ");
+        let all = joined(found.iter().map(each), ", ");
         let what = format!("several proposed rulebooks match: {all}");
         Err(Failure::usage(
             ErrorName::Ambiguous,

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use crate::commands::rulebook::plan::{Named, is_id};
 use crate::shared::explain::Explained;
 use crate::shared::governing::{governing_json, governing_text};
+use crate::shared::text::joined;
 
 /// Lists the versions and the open proposals.
 pub(super) async fn overview(common: &Common, records: &Records<'_>) -> Result<(), Failure> {
@@ -42,7 +43,7 @@ fn overview_text(versions: &[Adopted], proposals: &[Proposed]) -> String {
                 version.number.to_string(),
                 time::write(version.time_us),
                 version.proposer.clone(),
-                joined(&version.parties.approved),
+                names(&version.parties.approved),
             ]
         };
         let rows = Vec::from_iter(versions.iter().map(row));
@@ -55,8 +56,8 @@ fn overview_text(versions: &[Adopted], proposals: &[Proposed]) -> String {
                 proposed.open.id.to_string(),
                 proposed.open.proposer.clone(),
                 time::write(proposed.open.deadline_us),
-                joined(&proposed.approved),
-                joined(&proposed.rejected),
+                names(&proposed.approved),
+                names(&proposed.rejected),
                 if proposed.is_outdated {
                     "nobody, because it is outdated".to_owned()
                 } else {
@@ -77,11 +78,11 @@ fn overview_text(versions: &[Adopted], proposals: &[Proposed]) -> String {
     parts.join("\n\n")
 }
 
-fn joined(members: &BTreeSet<String>) -> String {
+fn names(members: &BTreeSet<String>) -> String {
     if members.is_empty() {
         return "-".to_owned();
     }
-    Vec::from_iter(members.iter().map(String::as_str)).join(",")
+    joined(members, ",")
 }
 
 fn version_json(version: &Adopted) -> Value {

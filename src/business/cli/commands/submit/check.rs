@@ -123,7 +123,7 @@ impl LineCheck {
                 Err(error) if !is_first && may_recover(&error) && start.elapsed() < RETRY_LIMIT => {
                     sleep(RETRY_PAUSE).await;
                 }
-                checked => break checked.map_err(|error| writer.failure(error))?,
+                checked => break writer.explain(checked)?,
             }
         };
 
@@ -171,21 +171,15 @@ fn may_recover(error: &Error) -> bool {
 
 /// Returns the keys that an operation of `kv` or `records` reads or writes.
 pub(crate) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
-    match Operation::from_bytes(operation) {
-        Ok(Operation::Transact(all)) => {
-            let read = all.conditions.into_iter().map(|(key, _)| key);
-            read.chain(all.changes.into_iter().map(|(key, _)| key))
-                .collect()
-        }
-        Ok(Operation::Update(update)) => {
-            let all = update.outline();
-            let read = all.conditions.into_iter().map(|(key, _)| key);
-            read.chain(all.changes.into_iter().map(|(key, _)| key))
-                .collect()
-        }
-        Ok(other) => other.keys(),
-        Err(_) => keys_in_kv(operation),
-    }
+    let all = match Operation::from_bytes(operation) {
+        Ok(Operation::Transact(all)) => all,
+        Ok(Operation::Update(update)) => update.outline(),
+        Ok(other) => return other.keys(),
+        Err(_) => return keys_in_kv(operation),
+    };
+    let read = all.conditions.into_iter().map(|(key, _)| key);
+    read.chain(all.changes.into_iter().map(|(key, _)| key))
+        .collect()
 }
 
 fn expects_value(operation: &[u8]) -> bool {

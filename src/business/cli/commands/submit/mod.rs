@@ -3,7 +3,6 @@
 //! If the transaction executes but is rejected, the command prints its result and then exits with
 //! code 1.
 
-mod attach;
 mod check;
 mod dry_run;
 mod set;
@@ -28,6 +27,7 @@ use consortium_records as records;
 
 use self::check::LineWriter;
 use crate::shared::attachments::{AttachOptions, finish_attachments};
+use crate::shared::document_report::{explain, printer};
 use crate::shared::explain::Explained;
 use crate::shared::field_sets::SetOptions;
 use crate::shared::quota;
@@ -38,20 +38,17 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let options = &args.options;
     let is_lines = options.is_lines();
 
-    if is_lines && args.dry_run {
-        let what = "--dry-run needs a single operation, so nothing was sent";
+    if is_lines && (args.dry_run || args.attach.is_given()) {
+        let option = if args.dry_run {
+            "--dry-run"
+        } else {
+            "--attach"
+        };
+        let what = format!("{option} needs a single operation, so nothing was sent");
         return Err(Failure::usage(
             ErrorName::ConflictingOptions,
             what,
-            "try each operation on its own",
-        ));
-    }
-    if is_lines && args.attach.is_given() {
-        let what = "--attach needs a single operation, so nothing was sent";
-        return Err(Failure::usage(
-            ErrorName::ConflictingOptions,
-            what,
-            "submit that operation on its own",
+            "give each operation a command of its own",
         ));
     }
 
@@ -96,7 +93,14 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         let terms = if args.dry_run {
             attachments.with_placeholders(terms).explained()?
         } else {
-            let upload = attach::upload(common, &client, &writer, attachments, &original, terms);
+            let upload = async {
+                if !attachments.is_resumed() {
+                    let trial = attachments.with_placeholders(terms.clone()).explained()?;
+                    dry_run::before_upload(&writer, &original, trial).await?;
+                }
+                let uploaded = attachments.upload(terms, printer(common)).await;
+                uploaded.map_err(|error| explain(&writer, error))
+            };
             writer.unless_executed(id, upload.await).await?
         };
         match &mut update {
@@ -107,8 +111,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
 
     if let Some(mut whole) = update.take() {
         if args.dry_run {
-            let public = writer.entries.without_secret_sets(whole).await;
-            whole = public.map_err(|error| writer.failure(error))?;
+            whole = writer.for_trial(whole).await?;
         }
         operation = Some(set::encode(whole.clone())?);
         update = Some(whole);

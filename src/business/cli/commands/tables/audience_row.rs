@@ -1,30 +1,19 @@
 //! Finds and decrypts a row that was shared for an audience, for the `row` command.
 
 use bytes::Bytes;
-use clap::Args;
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shell::failure::{ErrorName, Failure};
-use consortium_cli::shell::options::{Common, Signing};
+use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_client::confidential::{Keyring, PRIVATE};
-use consortium_client::{Options, Page, TrustRoot};
+use consortium_client::{Page, TrustRoot};
 use consortium_records::{Moment, Query, Range, Version};
 use consortium_tables::{LargeRow, Place, Schema, audience_of, schema_name, split_owner};
 
 use crate::commands::tables::large_row::{self, Joined};
+use crate::shared::entry_reader::ReadAs;
 use crate::shared::explain::{Explain, Explained};
-
-/// The options that name the reader of an audience's tables.
-#[derive(Debug, Args)]
-pub(super) struct ReaderArgs {
-    /// Decrypt with the identity key of this member [default: the member in --dir].
-    #[arg(long = "as", value_name = "MEMBER")]
-    reader: Option<String>,
-    /// Decrypt with this client key in $CONSORTIUM_HOME.
-    #[arg(long = "key", value_name = "NAME", conflicts_with = "reader")]
-    reader_key: Option<String>,
-}
 
 /// A table of an audience that the reader can decrypt.
 pub(super) struct AudienceTable {
@@ -110,7 +99,7 @@ impl AudienceTable {
     pub(super) async fn find(
         common: &Common,
         targets: &Targets,
-        reader: &ReaderArgs,
+        reader: &ReadAs,
         audiences: &[String],
         name: &str,
         at: Option<Moment>,
@@ -120,15 +109,7 @@ impl AudienceTable {
             return Ok(None);
         }
 
-        let signing = Signing {
-            key: reader.reader_key.clone(),
-            member: reader.reader.clone(),
-        };
-        let options = Options {
-            limit: targets.limit,
-            ..Options::default()
-        };
-        let client = targets.records_client_of(signing.or_member(common, None)?, options);
+        let client = targets.records_client(reader.signing().or_member(common, None)?);
         let keyring = Keyring::new(&client.await?, None);
 
         let mut found = Vec::new();

@@ -296,64 +296,47 @@ fn metrics(standing: &ProcessStatus, report: &JobReport) -> String {
         registry.register(name, help, gauge);
     }
 
+    let mut register = |name: &str, value: u64, help: &str| {
+        let gauge = Gauge::<u64, AtomicU64>::default();
+        gauge.set(value);
+        registry.register(name, help, gauge);
+    };
     if standing.verb == "share" {
-        register_share_metrics(&mut registry, standing);
+        register(
+            "table_problems",
+            standing.problems.len() as u64,
+            "Selected tables that are not shared, or not in full",
+        );
+        register(
+            "comparing_tables",
+            standing.comparing_tables,
+            "Tables that may be out of date until a comparison has finished",
+        );
+
+        let repaired = Counter::<u64>::default();
+        repaired.inc_by(standing.repaired_rows);
+        let help = "Rows that background comparisons have repaired";
+        registry.register("repaired_rows", help, repaired);
     } else {
-        register_apply_metrics(&mut registry, standing);
+        register(
+            "paused_members",
+            standing.paused.len() as u64,
+            "Members whose changes cannot be applied",
+        );
+        register(
+            "comparing_tables",
+            standing.comparing_tables,
+            "Copies that may be out of date until their owner has finished a comparison",
+        );
+        register(
+            "ended_tables",
+            standing.ended_tables,
+            "Copies whose table is no longer shared",
+        );
     }
 
     let mut text = String::new();
     consortium_node::encode_with_process(&mut text, &registry)
         .expect("encoding the metrics as text should not fail");
     text
-}
-
-fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
-    let gauge = Gauge::<u64, AtomicU64>::default();
-    gauge.set(value);
-    registry.register(name, help, gauge);
-}
-
-fn register_apply_metrics(registry: &mut Registry, standing: &ProcessStatus) {
-    for (name, help, value) in [
-        (
-            "paused_members",
-            "Members whose changes cannot be applied",
-            standing.paused.len() as u64,
-        ),
-        (
-            "comparing_tables",
-            "Copies that may be out of date until their owner has finished a comparison",
-            standing.comparing_tables,
-        ),
-        (
-            "ended_tables",
-            "Copies whose table is no longer shared",
-            standing.ended_tables,
-        ),
-    ] {
-        register_gauge(registry, name, help, value);
-    }
-}
-
-fn register_share_metrics(registry: &mut Registry, standing: &ProcessStatus) {
-    for (name, help, value) in [
-        (
-            "table_problems",
-            "Selected tables that are not shared, or not in full",
-            standing.problems.len() as u64,
-        ),
-        (
-            "comparing_tables",
-            "Tables that may be out of date until a comparison has finished",
-            standing.comparing_tables,
-        ),
-    ] {
-        register_gauge(registry, name, help, value);
-    }
-
-    let repaired = Counter::<u64>::default();
-    repaired.inc_by(standing.repaired_rows);
-    let help = "Rows that background comparisons have repaired";
-    registry.register("repaired_rows", help, repaired);
 }

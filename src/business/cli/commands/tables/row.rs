@@ -30,9 +30,10 @@ use consortium_records::{LIMIT_MAX, Moment, Query, Range, TABLES};
 use consortium_tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
 use serde_json::json;
 
-use crate::commands::tables::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
+use crate::commands::tables::audience_row::{AudienceTable, audiences, spaces};
 use crate::commands::tables::large_row;
 use crate::shared::entry_advice::of_entries;
+use crate::shared::entry_reader::ReadAs;
 use crate::shared::value::{self, GetArgs, Lookup};
 use crate::shared::verification::attachment;
 
@@ -53,7 +54,7 @@ pub(crate) struct RowArgs {
     #[command(flatten)]
     neighbours: NeighboursOption,
     #[command(flatten)]
-    reader: ReaderArgs,
+    reader: ReadAs,
 }
 
 /// Reads keys with proofs, at the moment that the arguments name.

@@ -17,6 +17,7 @@ use super::TailArgs;
 use crate::shared::entry_advice;
 use crate::shared::reads::gaps::{Gap, Gaps, is_export};
 use crate::shared::spreadsheet::Sheet;
+use crate::shared::text::joined;
 
 const CSV_HEADINGS: [&str; 9] = [
     "position", "height", "time", "signer", "client", "kind", "key", "value", "details",
@@ -156,8 +157,7 @@ fn details(opened: &OpenedChange, json: &Value) -> String {
 fn remarks(opened: &OpenedChange) -> Vec<String> {
     let mut parts = Vec::new();
     if !opened.hidden_fields.is_empty() {
-        let fields = Vec::from_iter(opened.hidden_fields.iter().map(ToString::to_string));
-        parts.push(format!("hidden: {}", fields.join(" ")));
+        parts.push(format!("hidden: {}", joined(&opened.hidden_fields, " ")));
     }
     if let Some(breach) = &opened.breach {
         parts.push(format!("breach: {breach}"));

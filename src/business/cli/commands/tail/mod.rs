@@ -158,7 +158,7 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
         }
     };
 
-    let secret = args.reader.secret_for_changes(common, genesis, &prefix)?;
+    let secret = args.reader.load(common, Some(genesis), &prefix)?;
     let mut entries = targets.records_asks().entries(targets.trust()?);
     if let Some(secret) = secret {
         entries = entries.read_as(secret);

@@ -14,6 +14,7 @@ use tokio::task::block_in_place;
 
 use crate::shared::closing::{book, subject};
 use crate::shared::explain::Explained;
+use crate::shared::text::joined;
 
 /// The number of books that are kept elsewhere and get a warning of their own.
 const WARNINGS_MAX: usize = 10;
@@ -118,10 +119,7 @@ fn describe_keepers(book: &AbsentBook) -> String {
         let location = keeper.location.as_deref().unwrap_or_default();
         terminal::line(&format!("{} at {location}", keeper.member))
     });
-    format!(
-        "It is kept by {}",
-        Vec::from_iter(keepers).join(", and by ")
-    )
+    format!("It is kept by {}", joined(keepers, ", and by "))
 }
 
 fn elsewhere(book: AbsentBook) -> BookElsewhere {

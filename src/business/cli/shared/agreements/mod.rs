@@ -1,23 +1,19 @@
 //! Proposes and reads agreements, for the `agreement` and `file` commands.
 
-pub(crate) mod prospects;
 pub(crate) mod show;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_api::Submitted;
-use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::signers::note_unknown_signers;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{for_partner, next, on_ledger};
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::output::{Output, say};
-use consortium_cli::shell::target::Targets;
-use consortium_client::confidential::ConfidentialError;
 use consortium_client::entries::{Entries, Error};
 use consortium_client::unstable::rejection_of;
-use consortium_client::{Client, Options, PageContents};
+use consortium_client::{Client, PageContents};
 use consortium_crypto::Digest;
 use consortium_records::{Agreement, AgreementState, Code, Operation, Query, Who, is_for_fields};
 use serde_json::json;
@@ -40,9 +36,8 @@ pub(crate) async fn read(
         return Ok(agreement);
     }
 
-    let client = client_of(common, &reader, signing).await?;
-    let writer = Writer::new(&reader.targets, &client, signing);
-    opened(&writer, &page, &agreement).await
+    let writer = writer_of(common, &reader, signing).await?;
+    writer.explain(opened(&writer, &page, &agreement).await)
 }
 
 /// The advice for a proposal that cannot be encoded.
@@ -58,17 +53,12 @@ pub(crate) fn encode(operation: &Operation) -> Result<Bytes, Failure> {
     bytes.map_err(|why| Failure::usage(ErrorName::InvalidOperation, why, limits))
 }
 
-pub(crate) async fn client_of(
+pub(crate) async fn writer_of(
     common: &Common,
     reader: &Reader,
     signing: &Signing,
-) -> Result<Client, Failure> {
-    let options = Options {
-        limit: reader.targets.limit,
-        ..Options::default()
-    };
-    let secret = signing.or_member(common, None)?;
-    Ok(reader.targets.records_client_of(secret, options).await?)
+) -> Result<Writer, Failure> {
+    Writer::connect(&reader.targets, signing.or_member(common, None)?, signing).await
 }
 
 pub(crate) async fn fetch(
@@ -104,36 +94,12 @@ pub(crate) async fn opened(
     writer: &Writer,
     page: &PageContents,
     agreement: &Agreement,
-) -> Result<Agreement, Failure> {
+) -> Result<Agreement, Error> {
     let entries = &writer.entries;
     entries.include(page.height);
-
-    let opened = entries.open_agreement(agreement).await;
-    let opened = opened.map_err(|error| writer.failure(error))?;
+    let opened = entries.open_agreement(agreement).await?;
     note_hidden(entries, agreement, true).await;
     Ok(opened)
-}
-
-/// Like [`opened`], but leaves the terms as they are stored if one of their values was erased.
-pub(crate) async fn opened_unless_erased(
-    writer: &Writer,
-    page: &PageContents,
-    agreement: &Agreement,
-) -> Result<Agreement, Failure> {
-    let entries = &writer.entries;
-    entries.include(page.height);
-
-    match entries.open_agreement(agreement).await {
-        Ok(opened) => {
-            note_hidden(entries, agreement, true).await;
-            Ok(opened)
-        }
-        Err(Error::Confidential(ConfidentialError::Forgotten { .. })) => {
-            say("note: the terms are not decrypted, because one of their values has been erased");
-            Ok(agreement.clone())
-        }
-        Err(error) => Err(writer.failure(error)),
-    }
 }
 
 /// Returns whether the open `agreement` has its own copy of an erased value, and says so if it has.
@@ -185,13 +151,12 @@ pub(crate) async fn result_of(
     operation: &[u8],
     submitted: &Submitted,
 ) -> Result<String, Failure> {
-    let Some(result) = submitted.result.as_ref().filter(|result| result.code != 0) else {
-        return Ok(submitted
-            .result
-            .iter()
-            .map(|result| &*result.value)
-            .collect());
+    let Some(result) = &submitted.result else {
+        return Ok(String::new());
     };
+    if result.code == 0 {
+        return Ok(result.value.clone());
+    }
 
     let failure = rejection(client, operation, result).await;
     let failure = at_key(failure, client.failed_key(operation, submitted).await);
@@ -238,45 +203,6 @@ pub(crate) async fn result_of(
     Err(Failure::refused(*failure.name, failure.what, next))
 }
 
-/// The options of a command that makes a proposal.
-pub(crate) struct Proposer<'a> {
-    pub(crate) with: &'a [Who],
-    pub(crate) signing: &'a Signing,
-}
-
-impl Proposer<'_> {
-    /// Returns the members and the proposer's client, unless `operation` cannot be proposed.
-    pub(crate) async fn connect(
-        &self,
-        common: &Common,
-        operation: &Bytes,
-    ) -> Result<(Targets, Client), Failure> {
-        let (targets, client) = self.connect_unchecked(common).await?;
-        refuse_forgettable(&client, operation).await?;
-        Ok((targets, client))
-    }
-
-    /// Like [`Proposer::connect`], for a caller that needs the client to build its operation.
-    pub(crate) async fn connect_unchecked(
-        &self,
-        common: &Common,
-    ) -> Result<(Targets, Client), Failure> {
-        let reader = Reader::find(common, false).await?;
-        // The query gives a clear error if the ledger does not run the `records` application.
-        if let Err(failure) = reader.first(Query::Agreement(Digest::ZERO)).await
-            && !failure.is_proof_withheld
-        {
-            return Err(failure);
-        }
-
-        let names = Vec::from_iter(self.with.iter().map(Who::to_string));
-        note_unknown_signers(&reader.targets, &names).await;
-
-        let client = client_of(common, &reader, self.signing).await?;
-        Ok((reader.targets, client))
-    }
-}
-
 /// Fails if the proposal `operation` has a value for a space that is only forgettable.
 pub(crate) async fn refuse_forgettable(client: &Client, operation: &Bytes) -> Result<(), Failure> {
     // Private fields are taken out later, when the proposal is submitted through the entries.
@@ -317,4 +243,23 @@ pub(crate) async fn announce(
         "note: nothing is written until {condition} with {command}"
     ));
     Ok(())
+}
+
+/// Returns the writer of a proposal, after a note on each party in `with` that does not exist.
+pub(crate) async fn proposer(
+    common: &Common,
+    with: &[Who],
+    signing: &Signing,
+) -> Result<Writer, Failure> {
+    let reader = Reader::find(common, false).await?;
+    // The query gives a clear error if the ledger does not run the `records` application.
+    if let Err(failure) = reader.first(Query::Agreement(Digest::ZERO)).await
+        && !failure.is_proof_withheld
+    {
+        return Err(failure);
+    }
+
+    let names = Vec::from_iter(with.iter().map(Who::to_string));
+    note_unknown_signers(&reader.targets, &names).await;
+    writer_of(common, &reader, signing).await
 }

@@ -1,7 +1,6 @@
 //! Finds closings and the requests for them, and shows them as tables.
 
 use consortium_blocks::time;
-use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::output::table;
 use consortium_cli::shell::terminal;
@@ -39,12 +38,7 @@ async fn all<T>(
     let query = query.limited(LIMIT_MAX);
     let mut next = None;
     if let ReadSource::Members(reader) = source {
-        let asked = reader
-            .targets
-            .records_asks()
-            .query(query.clone(), &reader.rules)
-            .await;
-        match asked {
+        match reader.query(query.clone()).await {
             // A narrow token may not use this route.
             Err(AskError::Problem(problem)) if problem.status == 403 => {
                 return Ok(Vec::new());

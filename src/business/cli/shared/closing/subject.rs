@@ -3,6 +3,8 @@
 use consortium_cli::shell::terminal;
 use consortium_records::FieldSpace;
 
+use crate::shared::text::joined;
+
 /// Returns the words for `prefix`, unless it is one of records.
 pub(crate) fn of_companion(prefix: &[u8]) -> Option<String> {
     if let Some((space, records)) = FieldSpace::of(prefix) {
@@ -12,7 +14,7 @@ pub(crate) fn of_companion(prefix: &[u8]) -> Option<String> {
             "private"
         };
         let records = terminal::bytes(records);
-        let parties = Vec::from_iter(space.parties).join(", ");
+        let parties = joined(space.parties, ", ");
         return Some(format!(
             "the {kind} fields of {records} (by {} for {parties})",
             space.writer

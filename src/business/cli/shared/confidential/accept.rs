@@ -11,6 +11,7 @@ use consortium_records::{Who, is_for_fields};
 use serde::Serialize;
 
 use crate::shared::confidential::{advice, blocked, repair};
+use crate::shared::text::joined;
 
 pub(crate) fn command(who: &Who, key: &PublicKey) -> String {
     terminal::line(&format!(
@@ -60,11 +61,10 @@ impl Request {
         let command = &self.command;
         let mut messages = Vec::new();
         if !self.partners.is_empty() {
-            let partners = Vec::from_iter(self.partners.iter().map(String::as_str));
             messages.push(format!(
                 "next: send this command to {}, outside the ledger, so that they know that the key \
                  is yours: `{command}`",
-                terminal::line(&partners.join(", "))
+                terminal::line(&joined(&self.partners, ", "))
             ));
         }
         if self.is_needed {

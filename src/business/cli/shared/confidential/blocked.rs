@@ -6,16 +6,16 @@ use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
 use consortium_committee::MemberId;
-use consortium_crypto::PublicKey;
 
 use crate::shared::confidential::advice;
+use crate::shared::text::joined;
 
 pub(crate) fn problem(blocked: &Blocked) -> String {
-    let lost = Vec::from_iter(blocked.lost.iter().map(|lost| lost.who.to_string()));
+    let lost = blocked.lost.iter().map(|lost| &lost.who);
     terminal::line(&format!(
         "the confidential space {} rejects writes, because the key of {} has lost its name. {}",
         advice::word(&blocked.prefix),
-        lost.join(" and of "),
+        joined(lost, " and of "),
         remedy(blocked)
     ))
 }
@@ -51,12 +51,6 @@ pub(crate) fn remedy(blocked: &Blocked) -> String {
             if needs_vote { " --vote" } else { "" }
         ),
     }
-}
-
-/// Describes the blocked spaces of which `key` is a reader.
-pub(crate) async fn blocked_by(targets: &Targets, key: &PublicKey) -> Result<Vec<String>, Failure> {
-    let blocked = survey::blocked_by(targets, key).await?;
-    Ok(blocked.iter().map(problem).collect())
 }
 
 /// Names the spaces that will be blocked when the member `id` and its clients lose their names. If

@@ -13,8 +13,8 @@ use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{packaged, signing};
+use consortium_client::Client;
 use consortium_client::confidential::Keyring;
-use consortium_client::{Client, Options};
 use consortium_crypto::SecretKey;
 use consortium_records::Who;
 
@@ -27,11 +27,7 @@ pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
 
 pub(crate) async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {
     targets.need_genesis()?;
-    let options = Options {
-        limit: targets.limit,
-        ..Options::default()
-    };
-    keyring(&targets.records_client_of(secret, options).await?)
+    keyring(&targets.records_client(secret).await?)
 }
 
 /// Announces the reading key of each member in `readers` whose identity key is in `--dir`, or in
@@ -52,13 +48,15 @@ pub(crate) async fn announce_local(
         if readers.contains(&Who::Member(name))
             && let Ok(secret) = signing::identity(&folder)
         {
-            keyring_of(targets, secret)
-                .await?
-                .announce()
-                .await
-                .explained()?;
+            announce(targets, secret).await?;
         }
     }
 
     Ok(())
+}
+
+/// Announces the reading key of `secret`, and returns whether that is new.
+pub(crate) async fn announce(targets: &Targets, secret: SecretKey) -> Result<bool, Failure> {
+    let keyring = keyring_of(targets, secret).await?;
+    keyring.announce().await.explained()
 }

@@ -21,6 +21,7 @@ use serde::Serialize;
 use crate::shared::confidential::{accept, advice, blocked};
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::private_fields::in_words;
+use crate::shared::text::joined;
 
 /// The output of `space repair`.
 #[derive(Serialize)]
@@ -193,10 +194,7 @@ fn describe_for_fields(fields: &str, cause: &Cause) -> String {
 fn unconfirmed(prefix: &str, first: &Lost, all: &[Lost]) -> Failure {
     // The ledger starts an epoch only if all lost readers are dealt with at once.
     let keys = all.iter().filter_map(|lost| Some(lost.new?.to_string()));
-    let repair = format!(
-        "`consortium space repair --trust {}`",
-        Vec::from_iter(keys).join(",")
-    );
+    let repair = format!("`consortium space repair --trust {}`", joined(keys, ","));
 
     let who = &first.who;
     let Some(new) = &first.new else {

@@ -9,6 +9,8 @@ use consortium_cli::shell::terminal;
 use consortium_client::entries::{Content, Entry, Hidden, StoredForm, Unreadable};
 use consortium_records::{Answer, Query, references_in};
 
+use crate::shared::text::joined;
+
 /// The reason why an answer lacks a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Gap {
@@ -135,7 +137,7 @@ impl Gaps {
             return Ok(());
         };
 
-        let reasons = Vec::from_iter(self.reasons.iter().map(|gap| gap.words())).join(", or ");
+        let reasons = joined(self.reasons.iter().map(|gap| gap.words()), ", or ");
         let advice = String::from_iter(self.reasons.iter().map(|gap| gap.advice()));
         let what =
             format!("the output lacks values that are {reasons}, the first of them at {key}");

@@ -2,15 +2,17 @@
 
 use std::sync::Once;
 
+use bytes::Bytes;
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
-use consortium_client::{Page, PageContents, TrustRoot};
+use consortium_client::entries::Entries;
+use consortium_client::{AskError, Page, PageContents, TrustRoot};
 use consortium_procedures::ledger::Progress;
-use consortium_records::Query;
+use consortium_records::{Query, Range, Space};
 
 use crate::shared::reads::source;
 
@@ -24,6 +26,21 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    /// Returns the first page of the spaces that overlap `prefix`.
+    pub(crate) async fn spaces(&self, prefix: &Bytes) -> Result<Vec<Space>, Failure> {
+        let page = self.first(Query::Spaces(Range::of(prefix.clone()))).await?;
+        Ok(page.answer.spaces)
+    }
+
+    pub(crate) fn entries(&self) -> Entries {
+        self.targets.records_asks().entries(&self.rules)
+    }
+
+    /// Asks without waiting for the members' progress, and leaves the errors to the caller.
+    pub(crate) async fn query(&self, query: Query) -> Result<Page, AskError> {
+        self.targets.records_asks().query(query, &self.rules).await
+    }
+
     pub(crate) async fn find(common: &Common, is_certified: bool) -> Result<Self, Failure> {
         let targets = Targets::find(common)?;
         if is_certified {

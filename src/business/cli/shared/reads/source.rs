@@ -8,6 +8,7 @@ use consortium_blocks::{Chance, Genesis, time};
 use consortium_books::{ArchiveQueryError, Book};
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::error_probability;
+use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::archive::{Archive, ArchiveOption, genesis_for_archive};
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
@@ -15,7 +16,6 @@ use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
-use consortium_client::Neighbours;
 use consortium_client::Page;
 use consortium_client::confidential::is_possible;
 use consortium_client::entries::Entries;
@@ -120,7 +120,7 @@ impl ReadSource {
     /// Returns the entries of this source, without a reader's key.
     pub(crate) fn entries(&self) -> Entries {
         match self {
-            Self::Members(reader) => reader.targets.records_asks().entries(&reader.rules),
+            Self::Members(reader) => reader.entries(),
             Self::Archive(archive, _) => Entries::of_source(archive.clone()),
             Self::Book(book) => Entries::of_source(book.clone()).with_stored_records(),
         }
@@ -212,15 +212,19 @@ impl ReadSource {
     /// Writes `proof` to `path`.
     pub(crate) async fn write_proof(
         &self,
-        path: &Path,
+        path: Option<&Path>,
         proof: &Proof,
-        neighbours: Neighbours,
+        neighbours: NeighboursOption,
     ) -> Result<(), Failure> {
+        let Some(path) = path else {
+            return Ok(());
+        };
+
         let mut proof = proof.clone();
         if let Some(targets) = self.targets() {
             targets.complete(&mut proof).await?;
         }
-        error_probability::write_proof_of(path, &proof, neighbours, self.genesis())
+        error_probability::write_proof_of(path, &proof, neighbours.choice(), self.genesis())
     }
 }
 

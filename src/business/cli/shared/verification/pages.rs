@@ -17,6 +17,7 @@ use crate::shared::figures::{figures_json, figures_text};
 use crate::shared::governing::{governing_json, governing_text};
 use crate::shared::page_tables;
 use crate::shared::private_fields::answer_json;
+use crate::shared::text::{counted, joined};
 use crate::shared::verification::document::proved_values;
 use crate::shared::verification::{ProofReport, RecordProofs, statement};
 
@@ -177,7 +178,7 @@ fn describe(proved: &ProvedAnswer, header: &Header) -> (String, String) {
         sentence += &format!(
             " This answer is not complete: it leaves out the closed keys under {}, which can be \
              proved from an archive. No others are left out.",
-            Vec::from_iter(prefixes).join(", ")
+            joined(prefixes, ", ")
         );
     }
     if is_history {
@@ -206,9 +207,4 @@ fn losses(answer: &Answer) -> String {
         text += &format!(" For {versions} marked (forgotten), the value has been erased.");
     }
     format!("{text} {}", statement::REMOVED_KEYS)
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {noun}{plural}")
 }

@@ -14,6 +14,7 @@ use consortium_records::unstable::is_erasure_count;
 use consortium_records::{Answer, Entry, Query};
 
 use crate::shared::page_tables;
+use crate::shared::text::{counted, joined};
 use crate::shared::verification::terms;
 
 /// The limit of every statement about the keys of the past.
@@ -50,8 +51,8 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
     let rest = completeness(query, answer.next.is_some());
     let question = question(query, header.timestamp_us);
     let items = |count: usize, noun: &str| {
-        let plural = if count == 1 { "" } else { "s" };
-        format!("the query '{question}' had the {count} {noun}{plural} below. {rest}")
+        let count = counted(count, noun);
+        format!("the query '{question}' had the {count} below. {rest}")
     };
 
     let newest = answer.entries.first();
@@ -152,7 +153,7 @@ pub(crate) fn change(entry: &Entry) -> String {
 
 /// Describes a signer. An agreement has several `names`, of which the first is its proposer.
 pub(crate) fn signer(names: Option<&str>, key: &PublicKey) -> String {
-    let shown = |names: &str| Vec::from_iter(names.split(',').map(name)).join(",");
+    let shown = |names: &str| joined(names.split(',').map(name), ",");
     match names.map(|names| names.split_once(',').ok_or(names)) {
         Some(Err(only)) => shown(only),
         Some(Ok((proposer, others))) => {

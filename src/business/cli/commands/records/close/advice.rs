@@ -13,6 +13,7 @@ use crate::shared::closing::subject;
 use crate::shared::entry_advice;
 use crate::shared::explain::Explain;
 use crate::shared::reads::source::KEY_LIMITS;
+use crate::shared::text::joined;
 
 const FROM_KEEPER: &str = "list a member that keeps the book with --api. Or copy the directory \
     `books` from its archive to yours, without the objects named `keeper`. See \
@@ -219,7 +220,7 @@ pub(super) fn of_access(targets: &Targets, error: AccessError) -> Failure {
             ErrorName::ForeignBook,
             format!(
                 "a book can go only to this member's own archive, which is {}",
-                terminal::line(&Vec::from_iter(own).join(" or "))
+                terminal::line(&joined(own, " or "))
             ),
             "name that archive, or leave out --archive. To add an archive, first run `consortium \
              archive URL --dir MEMBER_DIR`",

@@ -33,6 +33,7 @@ use serde_json::{Value, json};
 
 use crate::shared::closing::{listing, subject};
 use crate::shared::effects;
+use crate::shared::text::joined;
 
 pub(crate) const HELP: &str = "\
 The owner of the space runs this once. Each company that this concerns consents once, with this
@@ -314,7 +315,7 @@ impl Printer<'_> {
                 let prefix = subject::of(&closing.prefix);
                 let agreed = closing.confirmations.iter();
                 let agreed = agreed.map(|agreed| terminal::bytes(agreed.member.as_bytes()));
-                let agreed = Vec::from_iter(agreed).join(",");
+                let agreed = joined(agreed, ",");
                 let phase = closing.phase.name();
                 format!(
                     "{}\n{prefix}: {phase}, confirmed: {agreed}",
