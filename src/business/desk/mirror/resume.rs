@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::closings::Closings;
 use super::copy::LocalCopy;
-use super::saved::{Pieces, Restored, Snapshot};
+use super::saved::{Restored, Snapshot};
 use super::steps::Steps;
 use super::table::Table;
 use crate::desk::Desk;
@@ -45,8 +45,8 @@ pub(super) async fn restore(desk: &Arc<Desk>, start: u64, closings: &Closings) -
     let shared = Arc::clone(desk);
     let read = spawn_blocking(move || {
         let file = fs::read(&shared.mirror.path).ok()?;
-        let pieces = Pieces::new(&shared.store, &shared.chain);
-        Restored::decode(&file, pieces, &shared.mirror.book(), bytes_max)
+        let book = shared.mirror.book();
+        Restored::decode(&file, &shared.store, &shared.chain, &book, bytes_max)
     });
     let mut restored = read.await.ok()??;
 
@@ -130,7 +130,7 @@ fn save(desk: &Desk) {
     drop(copy);
 
     if let Some(snapshot) = snapshot {
-        let file = snapshot.encode(Pieces::new(&desk.store, &desk.chain));
+        let file = snapshot.encode(&desk.store, &desk.chain);
         match write_then_rename(&draft, path, &file, FileMode::OwnerOnly) {
             Ok(()) => return,
             Err(error) => tracing::warn!(%error, "cannot save the lists for the next start"),

@@ -1,8 +1,8 @@
 //! The file from which a desk resumes its copy after a restart.
 //!
 //! It is only a cache, so a file that does not open is ignored. It is separate from the desk's
-//! other state, which must not wait for its large writes or be lost with it. The file is a header
-//! followed by chunks of rows. Each is encrypted by the [`Store`], and is preceded by its length.
+//! other state, which must not wait for its large writes or be lost with it. The [`Store`] encrypts it
+//! as one value.
 //!
 //! Invariants:
 //! - The file has no value that can be erased, and no hidden name that is erased with one.
@@ -12,13 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_crypto::Digest;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -27,31 +25,29 @@ use super::row::{Body, Row};
 use super::table::{KeyRange, Table};
 use crate::json::Json;
 use crate::spaces::{Book, text_of};
-use crate::store::{Found, Store, random};
+use crate::store::{Found, Store};
 
-/// The number of rows that are encoded together, which bounds the memory for that.
-const CHUNK_ROWS: usize = 1024;
-/// The number of threads that decode the chunks, and how many each decodes at a time.
-const THREADS: usize = 4;
-const CHUNKS_PER_THREAD: usize = 4;
 /// The store needs a lifetime. A file that is older merely causes one slow start.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Serialize, Deserialize)]
-struct Header {
-    /// It keeps the chunks of another file out.
-    id: [u8; 16],
+struct File {
     next_sequence: u64,
-    tables: Vec<TableHeader>,
+    tables: Vec<SavedTable>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct TableHeader {
+struct SavedTable {
     name: String,
     fingerprint: Digest,
     unsaved_keys: Vec<Vec<u8>>,
-    chunks_count: usize,
+    rows: Vec<SharedRow>,
 }
+
+/// It is converted only while it is written or read, so that no second copy of a table arises.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "SavedRow", try_from = "SavedRow")]
+struct SharedRow(Arc<Row>);
 
 #[derive(Serialize, Deserialize)]
 struct SavedRow {
@@ -83,21 +79,6 @@ pub(super) struct Restored {
     pub(super) outdated: BTreeSet<Bytes>,
 }
 
-/// Encrypts and decrypts the pieces of one file, in their order.
-pub(super) struct Pieces<'a> {
-    store: &'a Store,
-    /// The data that is authenticated with the next piece, in addition to its index.
-    context: Vec<u8>,
-    index: u64,
-}
-
-/// A piece that is still encrypted.
-struct Piece<'a> {
-    store: &'a Store,
-    key: Vec<u8>,
-    bytes: &'a [u8],
-}
-
 impl Snapshot {
     pub(super) fn of(copy: &LocalCopy) -> Self {
         let mut tables = BTreeMap::new();
@@ -114,14 +95,11 @@ impl Snapshot {
         }
     }
 
-    pub(super) fn encode(self, mut pieces: Pieces<'_>) -> Vec<u8> {
-        let mut header = Header {
-            id: random(),
+    pub(super) fn encode(self, store: &Store, chain: &Digest) -> Vec<u8> {
+        let mut file = File {
             next_sequence: self.next_sequence,
             tables: Vec::new(),
         };
-
-        let mut all_rows = Vec::new();
         for (name, rows) in self.tables {
             let Some(space) = self.book.named(&name) else {
                 continue;
@@ -131,89 +109,55 @@ impl Snapshot {
                 continue;
             }
 
-            header.tables.push(TableHeader {
+            file.tables.push(SavedTable {
                 name,
                 fingerprint: self.book.fingerprint(space),
                 unsaved_keys: unsaved.iter().map(|row| row.key.to_vec()).collect(),
-                chunks_count: rows.len().div_ceil(CHUNK_ROWS),
+                rows: rows.into_iter().map(SharedRow).collect(),
             });
-            all_rows.push(rows);
         }
-
-        let mut file = Vec::new();
-        pieces.write(&mut file, &header);
-        pieces.context.extend(header.id);
-        for chunk in all_rows.iter().flat_map(|rows| rows.chunks(CHUNK_ROWS)) {
-            let rows = Vec::from_iter(chunk.iter().map(|row| SavedRow::of(row)));
-            pieces.write(&mut file, &rows);
-        }
-        file
+        store.encode(context(chain).as_bytes(), &file, LIFETIME)
     }
 }
 
 impl Restored {
-    /// Returns the tables in `file` that suit `book`. Each gets at most `bytes_max` of memory.
-    pub(super) fn decode<'a>(
-        mut file: &'a [u8],
-        mut pieces: Pieces<'a>,
+    /// Returns the tables in `bytes` that suit `book`. Each gets at most `bytes_max` of memory.
+    pub(super) fn decode(
+        bytes: &[u8],
+        store: &Store,
+        chain: &Digest,
         book: &Book,
         bytes_max: usize,
     ) -> Option<Self> {
-        let header: Header = pieces.take(&mut file)?.open()?;
-        pieces.context.extend(header.id);
+        let Found::Value(file) = store.decode::<File>(context(chain).as_bytes(), bytes) else {
+            return None;
+        };
 
         let mut restored = Self {
-            next_sequence: header.next_sequence,
+            next_sequence: file.next_sequence,
             ..Self::default()
         };
-        for saved in header.tables {
-            let mut chunks = Vec::new();
-            for _ in 0..saved.chunks_count {
-                chunks.push(pieces.take(&mut file)?);
+        for saved in file.tables {
+            let space = book.named(&saved.name);
+            if space.is_none_or(|space| book.fingerprint(space) != saved.fingerprint) {
+                continue;
             }
 
-            let space = book.named(&saved.name);
-            if space.is_some_and(|space| book.fingerprint(space) == saved.fingerprint) {
-                let keys = saved.unsaved_keys.into_iter().map(Bytes::from);
-                restored.outdated.extend(keys);
-                restored
-                    .tables
-                    .insert(saved.name, table_of(&chunks, bytes_max)?);
+            let keys = saved.unsaved_keys.into_iter().map(Bytes::from);
+            restored.outdated.extend(keys);
+            let table = restored.tables.entry(saved.name).or_default();
+            for SharedRow(row) in saved.rows {
+                table.insert(row, bytes_max);
             }
         }
         Some(restored)
     }
 }
 
-/// Decodes `chunks` on several threads, because parsing takes most of the time of a restart.
-fn table_of(chunks: &[Piece<'_>], bytes_max: usize) -> Option<Table> {
-    let mut table = Table::default();
-    for round in chunks.chunks(THREADS * CHUNKS_PER_THREAD) {
-        thread::scope(|scope| {
-            let mut decoders = Vec::new();
-            for share in round.chunks(CHUNKS_PER_THREAD) {
-                let decoder = thread::Builder::new().spawn_scoped(scope, || rows_of(share));
-                decoders.push(decoder.ok()?);
-            }
-            for decoder in decoders {
-                for row in decoder.join().ok()?? {
-                    table.insert(row, bytes_max);
-                }
-            }
-            Some(())
-        })?;
-    }
-    Some(table)
-}
-
-fn rows_of(chunks: &[Piece<'_>]) -> Option<Vec<Arc<Row>>> {
-    let mut rows = Vec::new();
-    for chunk in chunks {
-        for row in chunk.open::<Vec<SavedRow>>()? {
-            rows.push(row.into_row()?);
-        }
-    }
-    Some(rows)
+/// Returns what is authenticated with the file. Another release may open or check the same records
+/// differently.
+fn context(chain: &Digest) -> String {
+    format!("copy {} {chain}", env!("CARGO_PKG_VERSION"))
 }
 
 /// Returns whether `row` is text that only a write or a reload can change. Any other row is read
@@ -232,8 +176,8 @@ fn is_final(row: &Row) -> bool {
         && hidden.all(|field| field.reason == Hidden::NotParty)
 }
 
-impl SavedRow {
-    fn of(row: &Row) -> Self {
+impl From<SharedRow> for SavedRow {
+    fn from(SharedRow(row): SharedRow) -> Self {
         let value = match &row.body {
             Body::Fields(fields) => RawValue::from_string(fields.to_string()),
             Body::Text(text) => to_raw_value(&text_of(text)),
@@ -251,70 +195,29 @@ impl SavedRow {
             hidden: hidden.map(|field| field.name.clone()).collect(),
         }
     }
+}
 
-    fn into_row(self) -> Option<Arc<Row>> {
-        let body = match Json::parse_own(self.value.get().as_bytes())? {
-            Json::String(text) => Body::Text(text.into_string().into()),
-            fields @ Json::Object(_) => Body::Fields(fields),
-            Json::Null | Json::Bool(_) | Json::Number(_) | Json::Array(_) => return None,
+impl TryFrom<SavedRow> for SharedRow {
+    type Error = &'static str;
+
+    fn try_from(saved: SavedRow) -> Result<Self, Self::Error> {
+        let body = match Json::parse_own(saved.value.get().as_bytes()) {
+            Some(Json::String(text)) => Body::Text(text.into_string().into()),
+            Some(fields @ Json::Object(_)) => Body::Fields(fields),
+            Some(_) | None => return Err("a row has neither fields nor a text"),
         };
 
-        let hidden = self.hidden.iter();
-        Some(Arc::new(Row {
-            height: self.height,
-            time_us: self.time_us,
-            signers: self.signers,
-            people: self.people,
+        let hidden = saved.hidden.iter();
+        Ok(Self(Arc::new(Row {
+            height: saved.height,
+            time_us: saved.time_us,
+            signers: saved.signers,
+            people: saved.people,
             hidden_fields: hidden
                 .map(|name| HiddenField::new(name, Hidden::NotParty))
                 .collect(),
-            ..Row::new(self.key.into(), body)
-        }))
-    }
-}
-
-impl<'a> Pieces<'a> {
-    pub(super) fn new(store: &'a Store, chain: &Digest) -> Self {
-        // Another release may open or check the same records differently.
-        let context = format!("copy {} {chain}", env!("CARGO_PKG_VERSION"));
-        Self {
-            store,
-            context: context.into(),
-            index: 0,
-        }
-    }
-
-    fn next_key(&mut self) -> Vec<u8> {
-        self.index += 1;
-        [&self.context[..], &self.index.to_be_bytes()].concat()
-    }
-
-    fn write(&mut self, file: &mut Vec<u8>, value: &impl Serialize) {
-        let piece = self.store.encode(&self.next_key(), value, LIFETIME);
-        file.extend((piece.len() as u64).to_be_bytes());
-        file.extend(piece);
-    }
-
-    fn take(&mut self, file: &mut &'a [u8]) -> Option<Piece<'a>> {
-        let (length, rest) = file.split_first_chunk()?;
-        let length = usize::try_from(u64::from_be_bytes(*length)).ok()?;
-        let bytes;
-        (bytes, *file) = rest.split_at_checked(length)?;
-
-        Some(Piece {
-            store: self.store,
-            key: self.next_key(),
-            bytes,
-        })
-    }
-}
-
-impl Piece<'_> {
-    fn open<T: DeserializeOwned>(&self) -> Option<T> {
-        match self.store.decode(&self.key, self.bytes) {
-            Found::Value(value) => Some(value),
-            Found::Nothing | Found::Unreadable => None,
-        }
+            ..Row::new(saved.key.into(), body)
+        })))
     }
 }
 
@@ -364,12 +267,11 @@ mod tests {
             table.is_loaded = true;
             table.insert(Arc::new(row), usize::MAX);
         }
-        Snapshot::of(&copy).encode(Pieces::new(store, &Digest::ZERO))
+        Snapshot::of(&copy).encode(store, &Digest::ZERO)
     }
 
     fn open(file: &[u8], store: &Store, rulebook: &str) -> Option<Restored> {
-        let pieces = Pieces::new(store, &Digest::ZERO);
-        Restored::decode(file, pieces, &book(rulebook), usize::MAX)
+        Restored::decode(file, store, &Digest::ZERO, &book(rulebook), usize::MAX)
     }
 
     #[test]
@@ -420,30 +322,17 @@ mod tests {
     fn a_damaged_or_foreign_file_does_not_open() {
         let dir = tempfile::tempdir().unwrap();
         let own = &store(&dir, 1);
-        let rows = || (0..=CHUNK_ROWS).map(|number| row(&format!("notes/{number}")));
-        let file = file_of(rows(), own);
+        let file = file_of([row("notes/1"), row("notes/2")], own);
         let restored = open(&file, own, RULEBOOK).unwrap();
-        assert_eq!(restored.tables["notes"].len(), CHUNK_ROWS + 1);
+        assert_eq!(restored.tables["notes"].len(), 2);
 
         assert!(open(&file, &store(&dir, 2), RULEBOOK).is_none());
-        let successor = Pieces::new(own, &Digest([1; 32]));
-        assert!(Restored::decode(&file, successor, &book(RULEBOOK), usize::MAX).is_none());
+        let successor = Digest([1; 32]);
+        assert!(Restored::decode(&file, own, &successor, &book(RULEBOOK), usize::MAX).is_none());
 
-        let header_end =
-            |file: &[u8]| 8 + u64::from_be_bytes(*file.first_chunk().unwrap()) as usize;
-        let other = file_of(rows(), own);
-        let mixed = [&file[..header_end(&file)], &other[header_end(&other)..]].concat();
         let mut flipped = file.clone();
         flipped[file.len() / 2] ^= 1;
-        let cut = &file[..header_end(&file)];
-        for damaged in [
-            &[][..],
-            &[255; 9],
-            cut,
-            &file[..file.len() - 1],
-            &mixed,
-            &flipped,
-        ] {
+        for damaged in [&[][..], &[255; 9], &file[..file.len() - 1], &flipped] {
             assert!(open(damaged, own, RULEBOOK).is_none());
         }
     }
