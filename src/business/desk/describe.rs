@@ -180,7 +180,7 @@ fn show_field(field: &Field) -> api::Field {
         .as_ref()
         .map(|derivation| match derivation {
             Derivation::Constant(json) => {
-                let value = Json::parse(json.as_bytes()).unwrap_or(Json::Null);
+                let value = Json::parse(json.as_bytes()).unwrap_or_default();
                 default_value = value.text().map(str::to_owned);
                 api::Derivation::Constant
             }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use consortium_api::BOOTSTRAPPING;
 use consortium_business_procedures::ledger::Clients;
@@ -115,6 +115,11 @@ impl StartError {
             reason: error.to_string(),
         }
     }
+}
+
+/// Locks `mutex` even if a request has panicked with it, so that the others can continue.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) struct Desk {
@@ -238,7 +243,7 @@ impl Desk {
     /// Waits until fewer than `holders_max` requests work on `id`.
     pub(crate) async fn share(&self, id: Digest, holders_max: usize) -> OwnedSemaphorePermit {
         let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = lock(&self.locks);
             if locks.len() == locks.capacity() {
                 locks.retain(|_, lock| lock.strong_count() > 0);
             }

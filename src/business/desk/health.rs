@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::slice::from_ref;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use consortium_health::{Limits, Reading, Task};
 use consortium_records::{Query, RULEBOOK};
 use tokio::time::{Instant, sleep};
 
-use crate::desk::Desk;
+use crate::desk::{Desk, lock};
 use crate::review::{doubts, replaced_identities, unknown_name, unreadable};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ impl Health {
     }
 
     pub(crate) fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.readings)
     }
 
     pub(crate) fn count(&self, status: u16, elapsed: Duration) {

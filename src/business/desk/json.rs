@@ -11,8 +11,9 @@ use consortium_rulebook::{Field, Form, Kind};
 use consortium_util::json::{self, Reader, Token, VALUE_DEPTH_MAX};
 use serde_json::{Map, Value};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Json {
+    #[default]
     Null,
     Bool(bool),
     Number(Box<str>),

@@ -17,6 +17,7 @@ use crate::access::view::{View, Visible};
 use crate::api::{self, HiddenReason};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
+use crate::erasure::has_erasable_values;
 use crate::json::Json;
 use crate::mirror::row::{Row, dispute_of};
 use crate::problem::{Code, Problem};
@@ -38,9 +39,7 @@ impl Desk {
         // The count is read first, so that it never covers an erasure of the values that are shown.
         let mut erasures = None;
         let space = view.space();
-        let is_erasable =
-            space.settings.is_forgettable || space.groups.iter().any(|group| group.is_erasable);
-        if is_erasable
+        if has_erasable_values(space)
             && let (_, Condition::Version(count @ 1..)) =
                 Box::pin(erasure_condition(&self.entries, &key))
                     .await
@@ -133,6 +132,12 @@ impl Desk {
 
         let mut closings = page.answer.closings.iter();
         closings.any(|closing| key.starts_with(&closing.prefix))
+    }
+
+    /// Returns the version `number` of `key`, if the members have it.
+    pub(crate) async fn version(&self, key: &[u8], number: u64) -> Result<Option<Entry>, Problem> {
+        let found = self.versions(key, Some(number), 1).await?.pop();
+        Ok(found.filter(|entry| entry.version == Some(number)))
     }
 
     /// Returns at most `limit` versions of `key`, from the number `from` downwards.

@@ -39,10 +39,7 @@ pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
     }
     for (name, threshold) in &config.two_people_for {
         if let (Some(space), Some(amount)) = (book.named(name), &threshold.field)
-            && !space
-                .fields
-                .iter()
-                .any(|field| field.name == *amount && is_numeric(field))
+            && !space.field(amount).is_some_and(is_numeric)
         {
             doubts.insert(format!(
                 "'{name}' has no number '{amount}', so all its changes need two people"
@@ -73,15 +70,10 @@ pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
         }
 
         for name in book.spaces().iter().map(|space| &space.name) {
-            for right in [Right::Write, Right::Approve] {
+            for (right, verb) in [(Right::Write, "write"), (Right::Approve, "approve")] {
                 if let Err(Denial::Rules { input, .. } | Denial::Hidden(input)) =
                     grant.decide(right, book, name)
                 {
-                    let verb = if right == Right::Write {
-                        "write"
-                    } else {
-                        "approve"
-                    };
                     doubts.insert(format!(
                         "the group {group} cannot {verb} in '{name}' unless it may also read \
                          '{input}'"

@@ -140,6 +140,12 @@ pub(crate) fn overlap(space: &Space, prefix: &Bytes) -> Option<Bytes> {
     overlaps.then(|| prefix.max(&space.prefix).clone())
 }
 
+/// Returns whether `key` begins with one of the `prefixes`, which must not overlap.
+pub(crate) fn is_under(prefixes: &BTreeSet<Bytes>, key: &Bytes) -> bool {
+    let nearest = prefixes.range::<Bytes, _>(..=key).next_back();
+    nearest.is_some_and(|prefix| key.starts_with(prefix))
+}
+
 pub(crate) fn whole_key(space: &Space, key: &str) -> Bytes {
     [&space.prefix, key.as_bytes()].concat().into()
 }

@@ -11,7 +11,7 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::desk::lock;
 use crate::problem::{Code, Problem};
 
 /// Each item's time of expiry in seconds, followed by its encrypted value.
@@ -127,11 +128,7 @@ impl Store {
     /// Notes that a block with the time `time_us` was made after the moment `absent_at`. The age of
     /// any other block says nothing about the desk's clock, because the ledger may be idle.
     pub(crate) fn note_new_block(&self, time_us: u64, absent_at: Instant) {
-        let mut block = self
-            .new_block
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        *block = Some((time_us / 1_000_000, absent_at));
+        *lock(&self.new_block) = Some((time_us / 1_000_000, absent_at));
     }
 
     /// Returns how far the desk's clock is behind the newest block.
@@ -142,11 +139,7 @@ impl Store {
 
     /// Returns the ledger's present time if the desk's clock is known to be far ahead of it.
     fn earlier_ledger_time_s(&self) -> Option<u64> {
-        let block = *self
-            .new_block
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let (time_s, absent_at) = block?;
+        let (time_s, absent_at) = (*lock(&self.new_block))?;
         let latest_s = time_s + absent_at.elapsed().as_secs();
         (now_s() > latest_s + CLOCK_ERROR_MAX_S).then_some(latest_s)
     }
@@ -267,8 +260,7 @@ impl Store {
     }
 
     fn new_salt(&self) -> [u8; SALT_BYTES] {
-        let locked = self.unused_salts.lock();
-        let mut salts = locked.unwrap_or_else(PoisonError::into_inner);
+        let mut salts = lock(&self.unused_salts);
         if salts.is_empty() {
             let bytes: [u8; SALTS_AT_ONCE * SALT_BYTES] = random();
             salts.extend_from_slice(bytes.as_chunks::<SALT_BYTES>().0);

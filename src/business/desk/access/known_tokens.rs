@@ -7,9 +7,10 @@ use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use super::files::Token;
+use crate::desk::lock;
 
 /// When this many are known, all are forgotten. Only the operator can create tokens.
 const TOKENS_MAX: usize = 1024;
@@ -44,7 +45,7 @@ impl KnownTokens {
             changed_ns: metadata.ctime_nsec(),
         };
 
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.0);
         if let Some((known_stamp, token)) = known.get(path)
             && *known_stamp == stamp
         {

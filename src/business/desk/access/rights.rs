@@ -193,8 +193,7 @@ pub(super) fn split(path: &str) -> (&str, &str) {
 fn field_at<'b>(path: &str, book: &'b Book) -> Option<(&'b Space, &'b Field)> {
     let (space, name) = split(path);
     let space = book.named(space)?;
-    let field = space.fields.iter().find(|field| field.name == name)?;
-    Some((space, field))
+    Some((space, space.field(name)?))
 }
 
 #[cfg(test)]

@@ -3,15 +3,16 @@
 //! The store has only the digest of a session's secret. The time of its last use is a separate
 //! item, so that a request which is still running cannot bring back a session that has ended.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
+use consortium_blocks::time;
 use consortium_crypto::{Digest, sha256};
 use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Credential, Identity};
 use super::files::Files;
 use super::provider::{Logout, ProviderSession};
+use crate::api;
 use crate::config::Config;
 use crate::problem::{Code, Problem};
 use crate::store::{Shelf, Store, now_s, random};
@@ -42,13 +43,6 @@ struct Saved {
     /// This is empty after a sign-in with a link.
     #[serde(default)]
     at_provider: ProviderSession,
-}
-
-/// A session as its owner sees it.
-pub(crate) struct Listed {
-    pub(crate) id: Digest,
-    pub(crate) browser: String,
-    pub(crate) used_s: u64,
 }
 
 pub(crate) struct Sessions<'a> {
@@ -124,22 +118,23 @@ impl Sessions<'_> {
     }
 
     /// Returns a person's sessions, beginning with the one that was used last.
-    pub(crate) fn list(&self, identity: &Identity) -> Result<Vec<Listed>, Problem> {
+    pub(crate) fn list(&self, identity: &Identity) -> Result<Vec<api::Session>, Problem> {
         let mut listed = Vec::new();
         for (id, saved) in self.store.all::<Saved>(Shelf::Session)? {
             if saved.identity.subject == identity.subject
                 && let Some(used_s) = self.used_s(&id)?
                 && self.owner(&saved)?.is_some()
             {
-                listed.push(Listed {
+                listed.push(api::Session {
                     id,
                     browser: saved.browser,
-                    used_s,
+                    used: time::write(used_s * 1_000_000),
+                    is_current: false,
                 });
             }
         }
 
-        listed.sort_by_key(|session| Reverse(session.used_s));
+        listed.sort_by(|one, other| other.used.cmp(&one.used));
         Ok(listed)
     }
 

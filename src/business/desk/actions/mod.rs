@@ -364,7 +364,7 @@ pub(crate) fn task_id(action: &Action, key: &[u8]) -> Digest {
 
 /// Returns the values that `action` always writes.
 pub(crate) fn constants(action: &Action) -> Json {
-    Json::parse(action.sets.as_bytes()).unwrap_or(Json::Null)
+    Json::parse(action.sets.as_bytes()).unwrap_or_default()
 }
 
 pub(crate) fn show_deadline(deadline: &Deadline) -> String {

@@ -22,7 +22,7 @@ use consortium_rulebook::{Action, Availability, Deadline, SpaceTotal};
 use super::facts::{Facts, only_fields};
 use crate::mirror::row::Row;
 use crate::mirror::section::SectionRows;
-use crate::spaces::Book;
+use crate::spaces::{Book, is_under};
 
 /// An action can depend on the date, which changes at a full quarter of an hour in every zone.
 const PERIOD_S: u64 = 900;
@@ -67,11 +67,6 @@ pub(super) struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
-    fn is_frozen(&self, key: &Bytes) -> bool {
-        let nearest = self.frozen.range::<Bytes, _>(..=key).next_back();
-        nearest.is_some_and(|prefix| key.starts_with(prefix))
-    }
-
     fn row(&self, key: &[u8]) -> Option<&Row> {
         let sections = self.tables.get(self.book.name_for(key))?;
         let after = sections.partition_point(|section| section.rows[0].key[..] <= *key);
@@ -285,7 +280,7 @@ impl OpenTasks {
             task: None,
             read: Vec::new(),
         };
-        if snapshot.is_frozen(&row.key) {
+        if is_under(&snapshot.frozen, &row.key) {
             return decision;
         }
 

@@ -86,13 +86,10 @@ impl Desk {
         number: u64,
         field: &str,
     ) -> Result<Option<Decimal>, Problem> {
-        let found = match self.versions(key, Some(number), 1).await {
-            Ok(mut versions) => versions.pop(),
+        let entry = match self.version(key, number).await {
+            Ok(Some(entry)) => entry,
             Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-            Err(_) => None,
-        };
-        let Some(entry) = found.filter(|entry| entry.version == Some(number)) else {
-            return Ok(None);
+            Ok(None) | Err(_) => return Ok(None),
         };
 
         if let Content::Value(value) = &entry.content {

@@ -8,11 +8,10 @@
 //! opens or approves the agreement.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_blocks::time;
 use consortium_business_procedures::agreements::query;
 use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
@@ -27,7 +26,8 @@ use super::terms::outline;
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{self, AgreementSummary, Inbox, InboxItem, ItemKind};
-use crate::desk::Desk;
+use crate::desk::{Desk, lock};
+use crate::erasure::has_erasable_values;
 use crate::inbox::{lasting, tasks_performed_by};
 use crate::json::Json;
 use crate::problem::Problem;
@@ -87,7 +87,7 @@ impl Gist {
         if let Ok(opened) = &case.opened {
             lines = outline(opened, book);
             for (key, value) in &opened.outline().changes {
-                let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
+                let fields = value.as_deref().and_then(Json::parse).unwrap_or_default();
                 tasks.extend(tasks_performed_by(key, &fields, book));
             }
         }
@@ -112,14 +112,10 @@ impl Gist {
 }
 
 impl Gists {
-    fn lock(&self) -> MutexGuard<'_, Cached> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Drops the gists that are no longer needed, and returns the others.
     fn retain(&self, open: &[Agreement], book: &Arc<Book>) -> HashMap<Digest, Arc<Gist>> {
         let ids = BTreeSet::from_iter(open.iter().map(|agreement| agreement.id));
-        let mut cached = self.lock();
+        let mut cached = lock(&self.0);
         let is_current = Arc::ptr_eq(&cached.book, book);
         cached.book = Arc::clone(book);
         cached.by_id.retain(|id, gist| {
@@ -130,7 +126,7 @@ impl Gists {
     }
 
     fn insert(&self, id: Digest, gist: &Arc<Gist>, book: &Arc<Book>) {
-        let mut cached = self.lock();
+        let mut cached = lock(&self.0);
         if Arc::ptr_eq(&cached.book, book) {
             cached.by_id.insert(id, Arc::clone(gist));
         }
@@ -283,12 +279,7 @@ impl Desk {
             && !gist.is_hidden
             && approvals.awaits(caller, book, &gist.spaces, gist.approvers);
         Ok(Some(AgreementSummary {
-            id: agreement.id,
-            state: gist.state,
-            title: agreement.title().map(str::to_owned),
-            proposer: self.show_stamp(&agreement.proposer),
-            proposed: time::write(agreement.proposer.time_us),
-            deadline: time::write(agreement.deadline_us),
+            head: self.show_head(agreement, gist.state),
             spaces: gist.spaces.clone(),
             summary,
             subject,
@@ -306,25 +297,25 @@ fn item_of(
     gist: &Gist,
     book: &Book,
 ) -> InboxItem {
-    let is_draft = summary.state == api::AgreementState::Draft;
+    let is_draft = gist.state == api::AgreementState::Draft;
     let title_of = |name: &String| {
         book.named(name)
             .map_or("Other records".into(), Space::title)
     };
     let spaces = Vec::from_iter(summary.spaces.iter().map(title_of)).join(", ");
     InboxItem {
-        id: summary.id,
+        id: agreement.id,
         kind: if is_draft {
             ItemKind::Draft
         } else {
             ItemKind::Agreement
         },
-        title: summary.title.clone().unwrap_or(spaces),
+        title: summary.head.title.clone().unwrap_or(spaces),
         subject: summary.subject.clone(),
         action: None,
         proposal: None,
-        since: Some(summary.proposed.clone()),
-        due: Some(summary.deadline.clone()),
+        since: Some(summary.head.proposed.clone()),
+        due: Some(summary.head.deadline.clone()),
         due_date: None,
         due_s: Some((agreement.deadline_us / 1_000_000).cast_signed()),
         obstacle: summary.obstacle.clone(),
@@ -342,9 +333,7 @@ fn copied_keys(case: &Case, book: &Book) -> Vec<Bytes> {
     let mut keys = Vec::new();
     for (key, condition) in &opened.ordinary_terms().conditions {
         let is_erasable = match book.space_of(key) {
-            Some(space) => {
-                space.settings.is_forgettable || space.fields.iter().any(|field| field.is_erasable)
-            }
+            Some(space) => has_erasable_values(space),
             None => is_private(key) && record_of_part(key).is_none(),
         };
         if is_erasable && matches!(condition, Condition::Version(1..)) {

@@ -4,7 +4,7 @@
 //! few, beginning with those that have waited longest, and shows the earlier results for the rest.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use consortium_business_procedures::prospects::Prospects;
@@ -16,7 +16,7 @@ use consortium_rulebook::PrivateRule;
 use futures_util::future::join_all;
 
 use super::case::{Case, Stage};
-use crate::desk::Desk;
+use crate::desk::{Desk, lock};
 use crate::problem::{Code, Problem};
 use crate::review::unreadable;
 use crate::spaces::Book;
@@ -41,17 +41,13 @@ struct Tried {
 }
 
 impl Obstacles {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Digest, Tried>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn of(&self, id: &Digest) -> Option<String> {
-        self.lock().get(id)?.reason.clone()
+        lock(&self.0).get(id)?.reason.clone()
     }
 
     /// Forgets all but the `open` ones, and returns those that this request should try.
     fn take_turns(&self, open: &BTreeSet<Digest>, sequence: u64) -> Vec<Digest> {
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         all.retain(|id, _| open.contains(id));
 
         let mut due = Vec::from_iter(open.iter().copied());
@@ -81,7 +77,7 @@ impl Desk {
         let refresh = async |id: Digest| {
             if let Ok(Some(case)) = self.load(id, book).await {
                 let reason = self.why_stuck(&case, true, book).await;
-                self.obstacles.lock().entry(id).or_default().reason = reason;
+                lock(&self.obstacles.0).entry(id).or_default().reason = reason;
             }
         };
 

@@ -34,12 +34,15 @@ impl Desk {
         }
     }
 
-    async fn purge_drafts(&self) -> Result<(), Problem> {
-        let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
-        drafts.extend(self.store.all::<Draft>(Shelf::DecidedDraft)?);
+    fn all_drafts(&self) -> Result<Vec<(Digest, Draft)>, Problem> {
+        let mut drafts = self.store.all(Shelf::Draft)?;
+        drafts.extend(self.store.all(Shelf::DecidedDraft)?);
+        Ok(drafts)
+    }
 
+    async fn purge_drafts(&self) -> Result<(), Problem> {
         let mut outcome = Ok(());
-        for (id, _) in drafts {
+        for (id, _) in self.all_drafts()? {
             outcome = self.purge_if_erased(id).await.and(outcome);
         }
         outcome
@@ -47,10 +50,7 @@ impl Desk {
 
     /// Leaves only the name on the ledger of each author who has been erased.
     pub(crate) async fn remove_erased_authors(&self) -> Result<(), Problem> {
-        let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
-        drafts.extend(self.store.all::<Draft>(Shelf::DecidedDraft)?);
-
-        for (id, draft) in drafts {
+        for (id, draft) in self.all_drafts()? {
             if draft.author.subject.is_empty() || !self.files.is_erased(&draft.author)? {
                 continue;
             }

@@ -3,7 +3,7 @@
 use consortium_blocks::time;
 use consortium_crypto::Digest;
 use consortium_documents::Document;
-use consortium_records::Stamp;
+use consortium_records::{Agreement, Stamp};
 
 use super::case::{Case, may};
 use crate::access::caller::Caller;
@@ -60,13 +60,8 @@ impl Desk {
             accepted_by: party.acceptance.as_ref().map(show),
         });
         Ok(api::Agreement {
-            id: agreement.id,
-            state: case.state(),
+            head: self.show_head(agreement, case.state()),
             ending: case.ending(),
-            title: agreement.title().map(str::to_owned),
-            proposer: show(&agreement.proposer),
-            proposed: time::write(agreement.proposer.time_us),
-            deadline: time::write(agreement.deadline_us),
             parties: parties.collect(),
             closed_by: agreement.closed_by.as_ref().map(show),
             digest: terms.digest,
@@ -115,6 +110,17 @@ impl Desk {
         let terms = self.terms(&case, &self.mirror.book()).await?;
         let found = terms.documents.into_iter().nth(index);
         found.ok_or_else(|| Code::NotFound.because("the agreement has no such document"))
+    }
+
+    pub(super) fn show_head(&self, agreement: &Agreement, state: AgreementState) -> api::Head {
+        api::Head {
+            id: agreement.id,
+            state,
+            title: agreement.title().map(str::to_owned),
+            proposer: self.show_stamp(&agreement.proposer),
+            proposed: time::write(agreement.proposer.time_us),
+            deadline: time::write(agreement.deadline_us),
+        }
     }
 
     pub(super) fn show_stamp(&self, stamp: &Stamp) -> Signer {

@@ -62,7 +62,7 @@ impl Topic {
             topic.is_key_erasable = topic.is_key_private;
             return topic;
         };
-        let fields = value.as_deref().and_then(Json::parse).unwrap_or(Json::Null);
+        let fields = value.as_deref().and_then(Json::parse).unwrap_or_default();
         topic.stated.space = Some(space.name.clone());
         topic.stated.key = Some(book.short_key(&future_key(space, key, &fields)));
         topic.is_key_private = space.hides_keys;

@@ -4,7 +4,7 @@
 //! The desk therefore remembers the prefixes that the names have had, until the setting changes.
 
 use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
@@ -13,7 +13,7 @@ use consortium_records::Update;
 use super::case::Case;
 use crate::access::caller::Caller;
 use crate::config::{ALL_SPACES, Config, covers};
-use crate::desk::Desk;
+use crate::desk::{Desk, lock};
 use crate::problem::{Code, Problem};
 use crate::review::unknown_space;
 use crate::spaces::Book;
@@ -160,8 +160,7 @@ impl Desk {
     }
 
     fn prefixes(&self) -> MutexGuard<'_, Prefixes> {
-        let locked = self.two_people_prefixes.lock();
-        locked.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.two_people_prefixes)
     }
 }
 

@@ -104,20 +104,28 @@ pub(crate) struct Ended {
     pub(crate) is_news: bool,
 }
 
-/// An agreement with its decrypted terms.
+/// What every description of an agreement has.
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
-pub(crate) struct Agreement {
+pub(crate) struct Head {
     #[schemars(with = "String")]
     pub(crate) id: Digest,
     pub(crate) state: AgreementState,
-    pub(crate) ending: Option<Ending>,
     pub(crate) title: Option<String>,
     pub(crate) proposer: Signer,
     /// When it was proposed. It is written as in RFC 3339.
     pub(crate) proposed: String,
     /// When it expires. It is written as in RFC 3339.
     pub(crate) deadline: String,
+}
+
+/// An agreement with its decrypted terms.
+#[skip_serializing_none]
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct Agreement {
+    #[serde(flatten)]
+    pub(crate) head: Head,
+    pub(crate) ending: Option<Ending>,
     pub(crate) parties: Vec<Party>,
     pub(crate) closed_by: Option<Signer>,
     /// Identifies the terms and the present state of the records that they change. Send it back
@@ -238,15 +246,8 @@ pub(crate) struct Inbox {
 #[skip_serializing_none]
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct AgreementSummary {
-    #[schemars(with = "String")]
-    pub(crate) id: Digest,
-    pub(crate) state: AgreementState,
-    pub(crate) title: Option<String>,
-    pub(crate) proposer: Signer,
-    /// When it was proposed. It is written as in RFC 3339.
-    pub(crate) proposed: String,
-    /// When it expires. It is written as in RFC 3339.
-    pub(crate) deadline: String,
+    #[serde(flatten)]
+    pub(crate) head: Head,
     pub(crate) spaces: BTreeSet<String>,
     /// A few lines such as `holder: maker → haulier, 600 packs`.
     pub(crate) summary: Vec<String>,

@@ -18,7 +18,7 @@ pub(crate) use self::actions::{
 };
 pub(crate) use self::agreements::{
     Agreement, AgreementDocument, AgreementState, AgreementSummary, Decided, Decision, Ended,
-    Ending, Inbox, Party, Proposal, Summary, Task, TaskKind, Term, Terms,
+    Ending, Head, Inbox, Party, Proposal, Summary, Task, TaskKind, Term, Terms,
 };
 pub(crate) use self::callers::{
     EmailChoice, EmailSettings, Ledger, Link, Me, Session, Sessions, Status,

@@ -8,7 +8,6 @@ use axum::extract::State;
 use axum::http::HeaderName;
 use axum::http::header::SET_COOKIE;
 use axum::response::{AppendHeaders, NoContent};
-use consortium_blocks::time;
 
 use super::app::{App, Parameters, read_body};
 use super::call::Call;
@@ -27,14 +26,9 @@ pub(super) async fn list(call: Call) -> Answer<api::Sessions> {
         .desk
         .search(move |desk| desk.sessions().list(&call.caller.identity));
 
-    let mut sessions = Vec::new();
-    for session in listed.await? {
-        sessions.push(api::Session {
-            id: session.id,
-            browser: session.browser,
-            used: time::write(session.used_s * 1_000_000),
-            is_current: current == Some(session.id),
-        });
+    let mut sessions = listed.await?;
+    for session in &mut sessions {
+        session.is_current = current == Some(session.id);
     }
     Ok(Json(api::Sessions { sessions }))
 }

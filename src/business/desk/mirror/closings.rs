@@ -19,6 +19,7 @@ use super::Mirror;
 use super::copy::LocalCopy;
 use super::table::{KeyRange, Table};
 use crate::problem::Problem;
+use crate::spaces::is_under;
 
 /// The pause between two reviews while transactions arrive, and while none do.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -39,9 +40,7 @@ pub(super) struct Closings {
 impl Mirror {
     /// Returns whether a closing had frozen `key` at the last review.
     pub(crate) fn is_frozen(&self, key: &Bytes) -> bool {
-        let copy = self.read();
-        let nearest = copy.frozen.range::<Bytes, _>(..=key).next_back();
-        nearest.is_some_and(|prefix| key.starts_with(prefix))
+        is_under(&self.read().frozen, key)
     }
 }
 

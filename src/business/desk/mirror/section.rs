@@ -8,12 +8,13 @@
 //!   keep no erased value. Enforced by `change_section`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use consortium_crypto::Digest;
 
 use super::row::Row;
 use crate::api::Lack;
+use crate::desk::lock;
 use crate::totals::Totals;
 
 /// The number of lists that a section remembers. Each takes two bytes for a matching row.
@@ -49,7 +50,7 @@ impl SectionRows {
         list: Digest,
         scan: impl FnOnce(&[Arc<Row>]) -> Matches,
     ) -> Arc<Matches> {
-        let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lists = lock(&self.lists);
         let index = lists.iter().position(|(known, _)| *known == list);
         let matches = match index.and_then(|index| lists.remove(index)) {
             Some((_, matches)) => matches,

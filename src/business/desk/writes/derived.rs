@@ -47,13 +47,13 @@ impl Desk {
             else {
                 continue;
             };
-            let stated = Json::parse(stated).unwrap_or(Json::Null);
+            let stated = Json::parse(stated).unwrap_or_default();
             let is_set = of_sets.contains(&record.given_key);
             let old = self.mirror.last_known_row(&record.key);
             let old = old.as_ref().and_then(|row| row.fields());
 
             let mut fields = Json::parse(&record.json)
-                .unwrap_or(Json::Null)
+                .unwrap_or_default()
                 .fields()
                 .to_vec();
             fields.retain(|(name, value)| {
@@ -163,7 +163,7 @@ fn spaces_of<'b>(terms: &'b Update, book: &'b Book) -> impl Iterator<Item = &'b 
 
 /// Returns the JSON object `stated` with these further `fields`.
 fn merged(stated: &[u8], fields: Vec<(Box<str>, Json)>) -> String {
-    let mut all = Json::parse(stated).unwrap_or(Json::Null).fields().to_vec();
+    let mut all = Json::parse(stated).unwrap_or_default().fields().to_vec();
     all.extend(fields);
     Json::Object(all).into_sorted().to_string()
 }

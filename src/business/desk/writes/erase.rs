@@ -140,7 +140,7 @@ impl Desk {
                 continue;
             };
 
-            let record = Json::parse(value).unwrap_or(Json::Null);
+            let record = Json::parse(value).unwrap_or_default();
             for (name, value) in record.fields() {
                 if *value != Json::Null && space.field(name).is_some_and(|field| field.is_erasable)
                 {

@@ -116,7 +116,7 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
                 expected.as_str()
             };
             let mut problem = Code::Rule.because(format!("{field} must be {value}"));
-            let expected = Json::parse(expected.as_str().as_bytes()).unwrap_or(Json::Null);
+            let expected = Json::parse(expected.as_str().as_bytes()).unwrap_or_default();
             problem.place.computed_value = expected.text().map(str::to_owned);
             book.locate(problem.at_field(Some(field)), &key)
         }

@@ -58,7 +58,7 @@ impl Desk {
     /// Adds `set` to `terms`, as a put if it removes an undeclared field. The ledger's set would
     /// store the null, and the client removes such a field only in a space with private fields.
     async fn add_set(&self, terms: &mut Update, set: FieldSet, book: &Book) -> Result<(), Problem> {
-        let given = Json::parse(set.fields.as_bytes()).unwrap_or(Json::Null);
+        let given = Json::parse(set.fields.as_bytes()).unwrap_or_default();
         let first = set.keys.first().cloned().unwrap_or_default();
         let space = book.space_of(&first).filter(|space| {
             let has_removal = given.unknown_field(&space.fields, false).is_some();
@@ -80,18 +80,13 @@ impl Desk {
         };
 
         let changed = || book.locate(rejection::changed_meanwhile(), &first);
-        let found = self.versions(&first, Some(number), 1).await?.pop();
-        let Some(entry) = found.filter(|entry| entry.version == Some(number)) else {
-            return Err(changed());
-        };
+        let entry = self.version(&first, number).await?.ok_or_else(changed)?;
         let merged = set.apply(entry.value()?.map(|old| &old[..])).ok();
         let Some(Json::Object(mut fields)) = merged.and_then(|value| Json::parse(&value)) else {
             return Err(changed());
         };
 
-        fields.retain(|(name, value)| {
-            *value != Json::Null || space.fields.iter().any(|field| field.name == **name)
-        });
+        fields.retain(|(name, value)| *value != Json::Null || space.field(name).is_some());
         let value = Json::Object(fields).to_string();
         check_types(space, &first, value.as_bytes())
             .map_err(|problem| book.locate(problem, &first))?;
@@ -109,18 +104,17 @@ impl Desk {
         space: &Space,
         book: &Book,
     ) -> Result<(), Problem> {
-        let found = self.versions(key, Some(number), 1).await?.pop();
-        let Some(entry) = found.filter(|entry| entry.version == Some(number)) else {
+        let Some(entry) = self.version(key, number).await? else {
             return Err(book.locate(rejection::changed_meanwhile(), key));
         };
         let old = entry.value()?.and_then(|value| Json::parse(value));
 
-        let given = Json::parse(set.expected.as_bytes()).unwrap_or(Json::Null);
+        let given = Json::parse(set.expected.as_bytes()).unwrap_or_default();
         let mut expected = given.fields().to_vec();
         let names = space.groups.iter().flat_map(|group| &group.reader_fields);
         for name in BTreeSet::from_iter(names.filter(|name| given.get(name).is_none())) {
             let value = old.as_ref().and_then(|old| old.get(name));
-            expected.push((name.as_str().into(), value.cloned().unwrap_or(Json::Null)));
+            expected.push((name.as_str().into(), value.cloned().unwrap_or_default()));
         }
         set.expected = Json::Object(expected).to_string();
         Ok(())
@@ -179,8 +173,7 @@ impl Desk {
                     && let Some(old) = row.fields()
                 {
                     for (name, _) in old.fields() {
-                        let is_declared = space.fields.iter().any(|field| field.name == **name);
-                        if !is_declared && given.get(name).is_none() {
+                        if space.field(name).is_none() && given.get(name).is_none() {
                             return Some((&key[..], name.to_string()));
                         }
                     }
