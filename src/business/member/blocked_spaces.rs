@@ -4,6 +4,8 @@ use consortium_membership::register;
 use consortium_node::services::Member;
 use consortium_records::RecordsReader;
 
+use crate::closed::own_name;
+
 /// Returns the warnings about such spaces of this member. They have no prefixes, because a caller
 /// may read the status without being allowed to list the spaces.
 pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
@@ -11,8 +13,7 @@ pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
     let state = member.state();
     let name_of = register.name_lookup();
     let signer_of = |entry: &register::Member| register.signer(&entry.identity, height.next());
-    let own = register.get(&member.id()).map(signer_of);
-    let Some(name) = own.as_ref().and_then(|signer| signer.member()) else {
+    let Some(name) = &own_name(member) else {
         return Vec::new();
     };
 

@@ -233,11 +233,9 @@ pub(super) fn own_name(member: Member<'_>) -> Option<String> {
 }
 
 /// Returns a warning if closings wait for this member.
-pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
+pub(super) fn warnings(member: Member<'_>) -> Option<String> {
     let unfinished = Source::of(&*member.state()).map(|source| source.unfinished());
-    let Some(name) = own_name(member) else {
-        return Vec::new();
-    };
+    let name = own_name(member)?;
 
     let now_us = member.tip().timestamp_us;
     let is_waiting = |closing: &&Closing| {
@@ -251,40 +249,36 @@ pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
     };
 
     let prefixes = match unfinished.iter().flatten().filter(is_waiting).count() {
-        0 => return Vec::new(),
+        0 => return None,
         1 => "1 closed prefix waits".to_owned(),
         count => format!("{count} closed prefixes wait"),
     };
-    vec![format!(
+    Some(format!(
         "{prefixes} for this member's copy, and may be dropped without it after 14 days. Check \
          the member's `archive` job, and see: consortium member pending --dir MEMBER_DIR"
-    )]
+    ))
 }
 
 /// Returns a warning if requests for closings wait for this member's agreement.
-pub(super) fn awaited_agreements(member: Member<'_>) -> Vec<String> {
-    let Some((source, name)) = Source::of(&*member.state()).zip(own_name(member)) else {
-        return Vec::new();
-    };
+pub(super) fn awaited_agreements(member: Member<'_>) -> Option<String> {
+    let (source, name) = Source::of(&*member.state()).zip(own_name(member))?;
 
     let mut requests = source.requests();
     requests.retain(|request| request.awaited.contains(&name));
     let requests = match requests.len() {
-        0 => return Vec::new(),
+        0 => return None,
         1 => "1 request to close a prefix waits".to_owned(),
         count => format!("{count} requests to close a prefix wait"),
     };
-    vec![format!(
+    Some(format!(
         "{requests} for this member's agreement, because it has entries there. See how to agree \
          or refuse with: consortium member pending --dir MEMBER_DIR"
-    )]
+    ))
 }
 
 /// Returns a warning if closings lack copies, and this member has agreed but will never make one.
-pub(super) fn needed_copies(member: Member<'_>) -> Vec<String> {
-    let Some((source, name)) = Source::of(&*member.state()).zip(own_name(member)) else {
-        return Vec::new();
-    };
+pub(super) fn needed_copies(member: Member<'_>) -> Option<String> {
+    let (source, name) = Source::of(&*member.state()).zip(own_name(member))?;
 
     let mut closings = source.unfinished();
     closings.retain(|closing| {
@@ -295,30 +289,28 @@ pub(super) fn needed_copies(member: Member<'_>) -> Vec<String> {
 
     // A job that has stopped or cannot make its copy has a warning of its own.
     if closings.is_empty() || !jobs::archive_names(member.dir()).is_empty() {
-        return Vec::new();
+        return None;
     }
 
     let voters = member.register().1.voters_names();
     let consents = closings.iter().map(|closing| closing.consent(&voters));
     let lacking = consents.filter(|consent| consent.copies < consent.copies_needed);
     let closings = match lacking.count() {
-        0 => return Vec::new(),
+        0 => return None,
         1 => "1 closing to which this member has agreed needs".to_owned(),
         count => format!("{count} closings to which this member has agreed need"),
     };
-    vec![format!(
+    Some(format!(
         "{closings} more copies, but this member has no archive job. Start one with: consortium \
          archive URL --follow --dir MEMBER_DIR"
-    )]
+    ))
 }
 
 /// Returns a warning if fewer than f + 1 current members hold a book that the members have begun
 /// to drop, or else if this member cannot serve one.
-pub(super) fn short_books(member: Member<'_>, copies: &BookCopies) -> Vec<String> {
+pub(super) fn short_books(member: Member<'_>, copies: &BookCopies) -> Option<String> {
     let voters = member.register().1.voters_names();
-    let Some(name) = own_name(member).filter(|name| voters.contains(name.as_str())) else {
-        return Vec::new();
-    };
+    let name = own_name(member).filter(|name| voters.contains(name.as_str()))?;
 
     let state = member.state();
     let shortage = copies.shortage(&*state, voters, &name);
@@ -341,28 +333,28 @@ pub(super) fn short_books(member: Member<'_>, copies: &BookCopies) -> Vec<String
     } else {
         "This member has its copy, so ask the others to run `consortium archive`"
     };
-    vec![format!(
+    Some(format!(
         "{what}. {next}. `consortium space show` lists the keepers"
-    )]
+    ))
 }
 
 /// Returns a warning if this member has not copied `missing` books, and has no job that would.
-fn unserved_books(member: Member<'_>, missing: usize) -> Vec<String> {
+fn unserved_books(member: Member<'_>, missing: usize) -> Option<String> {
     if missing == 0 {
-        return Vec::new();
+        return None;
     }
 
     // A job that has stopped or cannot make its copy has a warning of its own.
     if !jobs::archive_names(member.dir()).is_empty() {
-        return Vec::new();
+        return None;
     }
 
     let books = match missing {
         1 => "1 closed book".to_owned(),
         count => format!("{count} closed books"),
     };
-    vec![format!(
+    Some(format!(
         "this member cannot serve {books}, because it has no copy and no archive job. Start one \
          with: consortium archive URL --follow --dir MEMBER_DIR"
-    )]
+    ))
 }

@@ -27,30 +27,34 @@ impl Duties for RecordsServices {
 
     fn warnings(&self, member: Member<'_>) -> Vec<(&'static str, String)> {
         let books = &self.books;
-        let by_kind = [
-            ("blocked_space", blocked_spaces::warnings(member)),
-            ("needs_upgrade", upgrade_warnings::warnings(member, books)),
-            ("conversion", upgrade_warnings::conversion(member)),
-            ("rulebook", rulebook_warnings::warnings(member)),
-            ("rulebook", rulebook_warnings::outdated(member, books)),
-            (
-                "totals",
-                rulebook_warnings::incomplete_totals(member, books),
-            ),
-            ("closing", closed::warnings(member)),
-            ("closing", closed::awaited_agreements(member)),
-            ("closing", closed::needed_copies(member)),
-            (
-                "book_copies",
-                closed::short_books(member, &self.book_copies),
-            ),
-        ];
-
         let mut warnings = Vec::new();
-        for (kind, texts) in by_kind {
+        let mut add = |kind, texts: &[String]| {
             assert!(KINDS.contains(&kind));
-            warnings.extend(texts.into_iter().map(|text| (kind, text)));
-        }
+            warnings.extend(texts.iter().map(|text| (kind, text.clone())));
+        };
+
+        add("blocked_space", &blocked_spaces::warnings(member));
+        add(
+            "needs_upgrade",
+            upgrade_warnings::warning(member, books).as_slice(),
+        );
+        add(
+            "conversion",
+            upgrade_warnings::conversion(member).as_slice(),
+        );
+        add("rulebook", &rulebook_warnings::warnings(member));
+        add("rulebook", &rulebook_warnings::outdated(member, books));
+        add(
+            "totals",
+            rulebook_warnings::incomplete_totals(member, books).as_slice(),
+        );
+        add("closing", closed::warnings(member).as_slice());
+        add("closing", closed::awaited_agreements(member).as_slice());
+        add("closing", closed::needed_copies(member).as_slice());
+        add(
+            "book_copies",
+            closed::short_books(member, &self.book_copies).as_slice(),
+        );
         warnings
     }
 

@@ -51,17 +51,17 @@ pub(super) fn warnings(member: Member<'_>) -> Vec<String> {
     warnings
 }
 
-pub(super) fn incomplete_totals(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
+pub(super) fn incomplete_totals(member: Member<'_>, books: &ServedBooks) -> Option<String> {
     let query = Query::List(Range::of(INCOMPLETE_TOTALS), None).limited(1);
-    if newest_answer(member, books, &query).is_none_or(|answer| answer.entries.is_empty()) {
-        return Vec::new();
+    if newest_answer(member, books, &query)?.entries.is_empty() {
+        return None;
     }
 
     let warning = "the members are still counting a total that the rulebook has changed, and \
                    refuse the writes that read it. Counting advances with each block. To finish it \
                    now, repeat this for the rulebook in effect: consortium rulebook propose FILE \
                    --dir MEMBER_DIR";
-    vec![warning.to_owned()]
+    Some(warning.to_owned())
 }
 
 /// Warns if approving the same file again would correct its time zone or protect its records.

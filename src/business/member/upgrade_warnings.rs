@@ -11,24 +11,17 @@ use crate::served_books::ServedBooks;
 
 const MOVE: &str = "Have every member run: consortium upgrade consent --dir MEMBER_DIR";
 
-pub(super) fn warnings(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
-    Vec::from_iter(warning(member, books))
-}
-
-pub(super) fn conversion(member: Member<'_>) -> Vec<String> {
+pub(super) fn conversion(member: Member<'_>) -> Option<String> {
     let rules = member.register().1.rules_in_effect();
-    let Some(percent) = member.state().converted_percent(rules) else {
-        return Vec::new();
-    };
-
-    vec![format!(
+    let percent = member.state().converted_percent(rules)?;
+    Some(format!(
         "the members are converting the records to format 7, and have done {percent} %. The ledger \
          works meanwhile, but new closings wait. This needs no action while blocks are being made"
-    )]
+    ))
 }
 
 /// Also returns `None` if the application is not `records`, because it answers no queries then.
-fn warning(member: Member<'_>, books: &ServedBooks) -> Option<String> {
+pub(super) fn warning(member: Member<'_>, books: &ServedBooks) -> Option<String> {
     let exists = |key: &'static str| {
         let answer = newest_answer(member, books, &Query::Get(key.into(), None))?;
         Some(!answer.entries.is_empty())

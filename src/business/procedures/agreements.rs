@@ -26,8 +26,11 @@ pub fn query(member: &str) -> Query {
 /// Returns an agreement from a list together with its update, which lists leave out.
 pub async fn with_update(scan: &Scan<'_>, listed: &Agreement) -> Result<Agreement, RequestError> {
     if listed.lacks_update()
-        && let Some(mut page) = scan.first(Query::AgreementTerms(listed.id)).await?
-        && let Some(whole) = page.answer.agreements.pop()
+        && let Some(whole) = scan
+            .answer(Query::AgreementTerms(listed.id))
+            .await?
+            .agreements
+            .pop()
     {
         return Ok(whole);
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use consortium_client::confidential::{ConfidentialError, PRIVATE};
 use consortium_crypto::SecretKey;
-use consortium_records::{FieldSpace, Query, Range, Who};
+use consortium_records::{FieldSpace, Who};
 
 use crate::home::{self, Home};
 use crate::ledger::{Ledger, RequestError, Scan};
@@ -38,17 +38,13 @@ pub(crate) async fn companies_with(
     company: &str,
 ) -> Result<BTreeSet<String>, RequestError> {
     let mut found = BTreeSet::new();
-    let scan = Scan::start(ledger).await?;
-    scan.each_page(Query::Spaces(Range::of(PRIVATE)), |page| {
-        let spaces = page.answer.spaces.iter();
-        for (space, _) in spaces.filter_map(|space| FieldSpace::of(&space.prefix)) {
-            let companies = space.companies();
-            if companies.contains(company) {
-                found.extend(companies.into_iter().map(str::to_owned));
-            }
+    for space in Scan::start(ledger).await?.spaces(PRIVATE).await? {
+        if let Some((space, _)) = FieldSpace::of(&space.prefix)
+            && space.companies().contains(company)
+        {
+            found.extend(space.companies().into_iter().map(str::to_owned));
         }
-    })
-    .await?;
+    }
     Ok(found)
 }
 

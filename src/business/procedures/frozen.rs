@@ -11,7 +11,7 @@ use consortium_client::Page;
 use consortium_client::confidential::PRIVATE;
 use consortium_client::entries::StoredForm;
 use consortium_records::unstable::is_total_key;
-use consortium_records::{Closing, Entry, LIMIT_MAX, Next, Phase, Query, Range};
+use consortium_records::{Closing, Entry, LIMIT_MAX, Next, Phase, Query, Range, Version};
 use consortium_rules::{Context, Reason, RuleSet, Steps, Stopped, Stored};
 
 use crate::ledger::{Ledger, RequestError, Scan};
@@ -242,12 +242,17 @@ impl Report {
         entry: &Entry,
         write: &mut Rewrite,
     ) -> Result<Option<String>, Gap> {
-        let Some((version, value)) = entry.version.as_ref().zip(value_of(entry)) else {
+        let Some(
+            version @ Version {
+                value: Some(value), ..
+            },
+        ) = &entry.version
+        else {
             return Ok(None);
         };
 
         write.key = entry.key.clone();
-        write.value = value;
+        write.value = value.clone();
         write.signers = version.signers().map(str::to_owned).collect();
         if write.known.len() > LOOKUPS_MAX {
             write.known.clear();
@@ -266,7 +271,7 @@ impl Report {
             };
 
             self.lookups += 1;
-            let value = current_value(scan, &missing).await?;
+            let value = scan.value(missing.clone()).await?;
             write.known.insert(missing, value);
         }
 
@@ -279,26 +284,9 @@ pub(crate) async fn dropped_closings(
     scan: &Scan<'_>,
     prefix: &Bytes,
 ) -> Result<Vec<Closing>, RequestError> {
-    let mut closings = Vec::new();
-    let query = Query::Closings(Range::of(prefix.clone())).limited(LIMIT_MAX);
-    scan.each_page(query, |page| closings.extend(page.answer.closings.clone()))
-        .await?;
-
+    let mut closings = scan.closings(prefix.clone()).await?;
     closings.retain(|closing| closing.phase >= Phase::Dropping);
     Ok(closings)
-}
-
-/// Returns the value of `key` as the ledger stores it.
-pub(crate) async fn current_value(
-    scan: &Scan<'_>,
-    key: &Bytes,
-) -> Result<Option<Bytes>, RequestError> {
-    let page = scan.first(Query::Get(key.clone(), None)).await?;
-    Ok(page.and_then(|page| value_of(page.answer.entries.first()?)))
-}
-
-fn value_of(entry: &Entry) -> Option<Bytes> {
-    entry.version.as_ref()?.value.clone()
 }
 
 #[cfg(test)]

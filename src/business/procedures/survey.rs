@@ -7,7 +7,7 @@ use consortium_api::{SignerEntry, Signers};
 use consortium_client::confidential::PRIVATE;
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
-use consortium_records::{ConfidentialSpace, FieldSpace, Query, Range, Space, Who, is_for_fields};
+use consortium_records::{ConfidentialSpace, FieldSpace, Query, Space, Who, is_for_fields};
 
 use crate::ledger::{Ledger, RequestError, Scan};
 
@@ -78,15 +78,10 @@ async fn spaces_where(
     is_selected: fn(&[u8]) -> bool,
 ) -> Result<Vec<Owned>, RequestError> {
     let scan = Scan::start(ledger).await?;
-    let mut listed = Vec::new();
-    let query = Query::Spaces(Range::of(PRIVATE));
-    scan.each_page(query, |page| {
-        // Field spaces have no pins, and their writers correct the readers by themselves.
-        let spaces = page.answer.spaces.iter();
-        let ordinary = spaces.filter(|space| FieldSpace::of(&space.prefix).is_none());
-        listed.extend(ordinary.cloned());
-    })
-    .await?;
+    let mut listed = scan.spaces(PRIVATE).await?;
+
+    // Field spaces have no pins, and their writers correct the readers by themselves.
+    listed.retain(|space| FieldSpace::of(&space.prefix).is_none());
 
     let mut found = Vec::new();
     for space in listed {
@@ -111,16 +106,14 @@ pub async fn containing(
         from: 1,
         limit: 1,
     };
-    let page = scan.first(query).await?;
-
-    let space = page.and_then(|page| page.answer.confidential);
+    let space = scan.answer(query).await?.confidential;
     Ok(space.filter(|space| !space.is_removed))
 }
 
 pub(crate) async fn has_reading_key(ledger: &Ledger, key: PublicKey) -> Result<bool, RequestError> {
     let scan = Scan::start(ledger).await?;
-    let page = scan.first(Query::ReadingKeys(vec![key])).await?;
-    Ok(page.is_some_and(|page| !page.answer.reading_keys.is_empty()))
+    let answer = scan.answer(Query::ReadingKeys(vec![key])).await?;
+    Ok(!answer.reading_keys.is_empty())
 }
 
 /// Returns the blocked spaces of which `key` is a reader.

@@ -199,8 +199,7 @@ impl Context {
 
         let scan = Scan::start(ledger).await?;
         for key in [&first, &last] {
-            let page = scan.first(Query::Spaces(Range::of(key.clone()))).await?;
-            let spaces = page.into_iter().flat_map(|page| page.answer.spaces);
+            let spaces = scan.spaces(key.clone()).await?.into_iter();
             self.spaces.extend(spaces.map(|space| space.prefix));
         }
 

@@ -12,8 +12,6 @@
 //!   `a_key_is_accepted_only_for_its_own_name`.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{SignerEntry, Signers};
@@ -25,23 +23,10 @@ use consortium_records::{Who, company_readers_prefix};
 use crate::field_spaces;
 use crate::home::{self, Home};
 use crate::ledger::{Clients, Ledger, RequestError};
-use crate::procedure::{self, Procedure, Reporter, run};
+use crate::procedure::{Reporter, run};
 use crate::repair::{Cause, Error, Event, NewKey, Remainder, Repair, Repairs, Scope};
 use crate::rights::as_owner;
 use crate::survey::{self, Blocked, Owned};
-
-type History = procedure::History<Step, !>;
-type Next = procedure::Next<Step, !, Acceptance>;
-
-#[derive(Clone)]
-pub struct State {
-    facts: Rc<Facts>,
-    /// The result of repairing the signer's own spaces, once this run has done that.
-    repairs: Option<Repairs>,
-    /// For each space that this run has dealt with, in the order of the survey, whether it has a
-    /// pin on this machine.
-    pins: Vec<(Bytes, Result<bool, Error>)>,
-}
 
 /// What was read at the start of the run.
 struct Facts {
@@ -56,16 +41,6 @@ struct Facts {
     field_partners: BTreeSet<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    RepairOwnSpaces,
-    /// `is_listed` says whether the space already had the new key, so that it can be checked now.
-    UpdatePin {
-        prefix: Bytes,
-        is_listed: bool,
-    },
-}
-
 #[derive(Clone, Debug)]
 pub struct Acceptance {
     pub new: NewKey,
@@ -78,57 +53,23 @@ pub struct Acceptance {
     pub partners: BTreeSet<String>,
 }
 
-fn next_step(state: &State) -> Result<Next, Error> {
-    let facts = &*state.facts;
-    let NewKey { who, key } = &facts.new;
-    if facts.old.is_none() && facts.names.key_of(&who.to_string()) != Some(*key) {
-        let NewKey { who, key } = facts.new.clone();
-        return Err(Error::OtherKey { who, key });
-    }
-
-    let Some(repairs) = &state.repairs else {
-        return Ok(Next::Step(Step::RepairOwnSpaces));
-    };
-    let mut repairs = repairs.clone();
-
-    // A space that must still be repaired here keeps its pin, against which that repair is checked.
-    let is_unrepaired = |owned: &Owned| {
-        let mut remains = repairs.remains.iter();
-        remains.any(|left| {
-            left.prefix == owned.prefix
-                && matches!(left.cause, Cause::Unconfirmed { .. } | Cause::Failed(_))
-        })
-    };
-    let spaces = Vec::from_iter(facts.spaces.iter().filter(|owned| !is_unrepaired(owned)));
-    if let Some(owned) = spaces.get(state.pins.len()) {
-        return Ok(Next::Step(Step::UpdatePin {
-            prefix: owned.prefix.clone(),
-            is_listed: owned.readers.contains_key(key),
-        }));
-    }
-
-    let mut accepted = Vec::new();
-    for (owned, (prefix, pin)) in spaces.iter().zip(&state.pins) {
-        match pin {
-            Ok(true) => accepted.push(prefix.clone()),
-            Ok(false) => {}
-            Err(error) => {
-                let cause = Cause::Failed(error.clone());
-                repairs.remains.push(Remainder::of(owned, cause));
-            }
-        }
-    }
-
-    Ok(Next::Done(Acceptance {
-        new: facts.new.clone(),
-        repairs,
-        accepted,
-        waiting: facts.waiting(),
-        partners: facts.partners(),
-    }))
+/// Returns whether `owned` keeps its pin, against which its outstanding repair is checked.
+fn keeps_pin(owned: &Owned, repairs: &Repairs) -> bool {
+    repairs.remains.iter().any(|left| {
+        left.prefix == owned.prefix
+            && matches!(left.cause, Cause::Unconfirmed { .. } | Cause::Failed(_))
+    })
 }
 
 impl Facts {
+    fn check_key(&self) -> Result<(), Error> {
+        let NewKey { who, key } = self.new.clone();
+        if self.old.is_none() && self.names.key_of(&who.to_string()) != Some(key) {
+            return Err(Error::OtherKey { who, key });
+        }
+        Ok(())
+    }
+
     fn waiting(&self) -> Vec<Blocked> {
         let others = self.spaces.iter().filter(|owned| {
             !owned.belongs_to(&self.signer) && !owned.readers.contains_key(&self.new.key)
@@ -147,33 +88,30 @@ impl Facts {
     }
 }
 
-fn scope(new: &NewKey, old: Option<PublicKey>) -> Scope {
-    let new = new.clone();
-    match old {
-        Some(old) => Scope::Replaced { old, new },
-        None => Scope::Accepted(new),
-    }
-}
-
-/// The procedure for one signer and the keystores of its machine.
+/// One signer and the keystores of its machine.
 pub struct Accept<'a> {
-    ledger: &'a Ledger,
-    home: &'a Home,
-    signer: &'a SecretKey,
-    state: State,
+    pub ledger: &'a Ledger,
+    pub home: &'a Home,
+    pub signer: &'a SecretKey,
 }
 
-impl<'a> Accept<'a> {
-    /// Reads the spaces of the reader in `new`. `old` is its former key if the signer has just
-    /// replaced that itself.
-    pub async fn new(
-        ledger: &'a Ledger,
-        home: &'a Home,
-        signer: &'a SecretKey,
+impl Accept<'_> {
+    /// Accepts `new`. `old` is the reader's former key if the signer has just replaced that itself.
+    /// It is safe to repeat.
+    pub async fn run(
+        &self,
         new: NewKey,
         old: Option<PublicKey>,
-    ) -> Result<Self, Error> {
-        let scope = scope(&new, old);
+        report: Reporter<'_, Event>,
+    ) -> Result<Acceptance, Error> {
+        let Self { ledger, signer, .. } = self;
+        let scope = match old {
+            Some(old) => Scope::Replaced {
+                old,
+                new: new.clone(),
+            },
+            None => Scope::Accepted(new.clone()),
+        };
         let mut spaces = survey::spaces(ledger, None).await?;
         spaces.retain(|owned| scope.covers(owned));
 
@@ -192,25 +130,43 @@ impl<'a> Accept<'a> {
             spaces,
             names,
         };
+        facts.check_key()?;
+        let mut repairs = Box::pin(self.repair(&facts, scope, report)).await?;
 
-        let state = State {
-            facts: Rc::new(facts),
-            repairs: None,
-            pins: Vec::new(),
-        };
-        Ok(Self {
-            ledger,
-            home,
-            signer,
-            state,
+        let mut accepted = Vec::new();
+        for owned in &facts.spaces {
+            if keeps_pin(owned, &repairs) {
+                continue;
+            }
+
+            let is_listed = owned.readers.contains_key(&facts.new.key);
+            match self.update_pin(&facts.new, &owned.prefix, is_listed).await {
+                Ok(true) => accepted.push(owned.prefix.clone()),
+                Ok(false) => {}
+                Err(error) => repairs
+                    .remains
+                    .push(Remainder::of(owned, Cause::Failed(error))),
+            }
+        }
+
+        Ok(Acceptance {
+            repairs,
+            accepted,
+            waiting: facts.waiting(),
+            partners: facts.partners(),
+            new: facts.new,
         })
     }
 
-    async fn repair(&self, report: Reporter<'_, Event>) -> Result<Repairs, Error> {
-        let facts = &self.state.facts;
+    async fn repair(
+        &self,
+        facts: &Facts,
+        scope: Scope,
+        report: Reporter<'_, Event>,
+    ) -> Result<Repairs, Error> {
         // Writers of private fields remember a member's key even if it reads none of their spaces.
         if let Who::Member(company) = &facts.new.who {
-            self.update_pin(&company_readers_prefix(company), false)
+            self.update_pin(&facts.new, &company_readers_prefix(company), false)
                 .await?;
 
             // A member that still had its old key has passed its fields on itself.
@@ -220,14 +176,19 @@ impl<'a> Accept<'a> {
             }
         }
 
-        let scope = scope(&facts.new, facts.old);
         let repair = Repair::new(self.ledger, self.home, self.signer, scope, report).await?;
         Ok(run(repair, &mut |event| report(event)).await?)
     }
 
-    /// Returns whether the space has a pin on this machine.
-    async fn update_pin(&self, prefix: &[u8], is_listed: bool) -> Result<bool, Error> {
-        let NewKey { who, key } = &self.state.facts.new;
+    /// Returns whether the space has a pin on this machine. If it `is_listed` with the new key
+    /// already, it is checked at once.
+    async fn update_pin(
+        &self,
+        new: &NewKey,
+        prefix: &[u8],
+        is_listed: bool,
+    ) -> Result<bool, Error> {
+        let NewKey { who, key } = new;
         let client = self.ledger.records_client(self.signer.clone()).await?;
         let keystore = self.home.keystore().map_err(RequestError::from)?;
         let keyring = Keyring::new(&client, Some(keystore.clone()));
@@ -259,38 +220,6 @@ impl<'a> Accept<'a> {
             return Err(error.into());
         }
         Ok(has_pin || has_services_pin)
-    }
-}
-
-impl Procedure for Accept<'_> {
-    type State = State;
-    type Step = Step;
-    type Wait = !;
-    type Event = Event;
-    type Outcome = Acceptance;
-    type Error = Error;
-
-    async fn observe(&mut self, _: &History, _: Reporter<'_, Event>) -> Result<State, Error> {
-        Ok(self.state.clone())
-    }
-
-    fn next_step(state: &State, _: &History) -> Result<Next, Error> {
-        next_step(state)
-    }
-
-    async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
-        match step {
-            Step::RepairOwnSpaces => self.state.repairs = Some(self.repair(report).await?),
-            Step::UpdatePin { prefix, is_listed } => {
-                let updated = self.update_pin(prefix, *is_listed).await;
-                self.state.pins.push((prefix.clone(), updated));
-            }
-        }
-        Ok(())
-    }
-
-    fn timeout(&self) -> Duration {
-        self.ledger.limit
     }
 }
 

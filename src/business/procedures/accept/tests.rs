@@ -1,13 +1,13 @@
-//! Tests the steps of an acceptance, and acceptances on two machines whose runs are interrupted.
+//! Tests the decisions of an acceptance, and repeated acceptances on two machines.
 
 use super::*;
+use crate::testing::key;
 use crate::testing::spaces::{Company, assert_works, names, owned, who};
-use crate::testing::{assert_decides, interrupted, key};
 
-/// Returns alice's state after bob has given bob/shop the key 5, which only he has accepted.
-fn state(reader: &str, number: u8) -> State {
+/// Returns what alice reads after bob has given bob/shop the key 5, which only he has accepted.
+fn facts(reader: &str, number: u8) -> Facts {
     let names = names(&[("alice", 1), ("bob", 2), ("carol", 3), ("bob/shop", 5)]);
-    let facts = Facts {
+    Facts {
         new: NewKey {
             who: who(reader),
             key: key(number).public(),
@@ -21,26 +21,16 @@ fn state(reader: &str, number: u8) -> State {
         ],
         names,
         field_partners: BTreeSet::new(),
-    };
-    State {
-        facts: Rc::new(facts),
-        repairs: None,
-        pins: Vec::new(),
     }
 }
 
 #[test]
 fn a_key_is_accepted_only_for_its_own_name() {
     for (reader, number) in [("bob/shop", 4), ("bob", 5), ("dave", 5)] {
-        let refusal = Error::OtherKey {
-            who: who(reader),
-            key: key(number).public(),
-        };
-        assert_decides(next_step(&state(reader, number)), Err(refusal));
+        let refused = facts(reader, number).check_key();
+        assert!(matches!(refused, Err(Error::OtherKey { .. })), "{reader}");
     }
-
-    let first = Ok(Next::Step(Step::RepairOwnSpaces));
-    assert_decides(next_step(&state("bob/shop", 5)), first);
+    facts("bob/shop", 5).check_key().unwrap();
 }
 
 #[test]
@@ -48,40 +38,23 @@ fn every_pin_is_updated_unless_its_space_must_still_be_repaired_here() {
     let joint = Cause::JointOwners {
         waiting: String::new(),
     };
-    let all = [("alice/", false), ("bob/", true), ("carol/", false)];
-
-    for (cause, want) in [
-        (None, &all[..]),
-        (Some(joint), &all),
-        (Some(Cause::NoManager), &all),
-        (Some(Cause::Failed(Error::Unnamed)), &all[1..]),
+    let facts = facts("bob/shop", 5);
+    for (cause, is_kept) in [
+        (joint, false),
+        (Cause::NoManager, false),
+        (Cause::Failed(Error::Unnamed), true),
     ] {
-        let mut state = state("bob/shop", 5);
-        let remainder = cause.map(|cause| Remainder::of(&state.facts.spaces[0], cause));
-        state.repairs = Some(Repairs {
+        let repairs = Repairs {
             repaired: Vec::new(),
-            remains: Vec::from_iter(remainder),
-        });
-
-        for &(prefix, is_listed) in want {
-            let prefix = Bytes::from(prefix);
-            let step = Step::UpdatePin {
-                prefix: prefix.clone(),
-                is_listed,
-            };
-            assert_decides(next_step(&state), Ok(Next::Step(step)));
-            state.pins.push((prefix, Ok(true)));
-        }
-
-        let Ok(Next::Done(done)) = next_step(&state) else {
-            panic!("a step remains");
+            remains: vec![Remainder::of(&facts.spaces[0], cause)],
         };
-        assert_eq!(Vec::from_iter(done.partners), ["bob", "carol"]);
-        assert_eq!(
-            Vec::from_iter(done.waiting.iter().map(|space| &space.owner)),
-            [&who("carol")]
-        );
+        let kept = facts.spaces.iter().map(|owned| keeps_pin(owned, &repairs));
+        assert_eq!(Vec::from_iter(kept), [is_kept, false, false]);
     }
+
+    assert_eq!(Vec::from_iter(facts.partners()), ["bob", "carol"]);
+    let waiting = facts.waiting().into_iter().map(|space| space.owner);
+    assert_eq!(Vec::from_iter(waiting), [who("carol")]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -112,13 +85,16 @@ async fn a_writer_can_accept_a_key_before_the_owner_does() {
         (&careful, &writer, 1),
         (&company.home, &company.identity, 0),
     ] {
-        let fresh = async |_: &[Step]| {
-            let accept = Accept::new(ledger, home, signer, new.clone(), None).await;
-            accept.unwrap()
-        };
-        let done = interrupted(fresh, |_| true).await.result.unwrap();
-        assert!(done.repairs.remains.is_empty(), "{done:?}");
-        assert_eq!((done.accepted.len(), done.waiting.len()), (1, waiting));
+        for _ in 0..2 {
+            let accept = Accept {
+                ledger,
+                home,
+                signer,
+            };
+            let done = accept.run(new.clone(), None, &mut drop).await.unwrap();
+            assert!(done.repairs.remains.is_empty(), "{done:?}");
+            assert_eq!((done.accepted.len(), done.waiting.len()), (1, waiting));
+        }
     }
 
     assert_works(&company.keyring(&key(2)).await, &prefix).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_committee::MemberId;
-use consortium_records::{Closing, LIMIT_MAX, Phase, Query, Range};
+use consortium_records::{Closing, Phase};
 
 use crate::ledger::{Ledger, RequestError, Scan};
 use crate::members::has_vote;
@@ -30,13 +30,7 @@ pub async fn short_without(
     ledger: &Ledger,
     leaving: MemberId,
 ) -> Result<Vec<ShortBook>, RequestError> {
-    let mut closings = Vec::new();
-    let query = Query::Closings(Range::of("")).limited(LIMIT_MAX);
-    let scan = Scan::start(ledger).await?;
-    scan.each_page(query, |page| {
-        closings.extend_from_slice(&page.answer.closings)
-    })
-    .await?;
+    let closings = Scan::start(ledger).await?.closings("").await?;
     if closings.is_empty() {
         return Ok(Vec::new());
     }

@@ -105,8 +105,7 @@ impl Companions {
         }
 
         let scan = Scan::start(ledger).await?;
-        let page = scan.first(Query::Spaces(Range::of(prefix.clone()))).await?;
-        let mut spaces = page.into_iter().flat_map(|page| page.answer.spaces);
+        let mut spaces = scan.spaces(prefix.clone()).await?.into_iter();
         let space = spaces.find(|space| prefix.starts_with(&space.prefix));
         let owner = space.map(|space| space.owner);
         let owner = owner.as_ref().and_then(Who::member).unwrap_or_default();
@@ -162,16 +161,12 @@ impl Companions {
 
         let scan = Scan::start(ledger).await?;
         let begun = begun_under(&scan, PRIVATE.as_bytes()).await?;
-        let mut spaces: Vec<FieldSpace> = Vec::new();
-        scan.each_page(Query::Spaces(Range::of(PRIVATE)), |page| {
-            let found = page.answer.spaces.iter();
-            let found = found.filter_map(|space| FieldSpace::of(&space.prefix));
-            spaces.extend(found.map(|(space, _)| space));
-        })
-        .await?;
-
         let mut companions = Vec::new();
-        for space in spaces {
+        for space in scan.spaces(PRIVATE).await? {
+            let Some((space, _)) = FieldSpace::of(&space.prefix) else {
+                continue;
+            };
+
             let prefix = Bytes::from([&space.prefix()[..], &options.prefix[..]].concat());
             let has_begun = begun.contains(&prefix);
             let is_own = has_member(options, &space.writer);
@@ -296,17 +291,19 @@ async fn open_record_above(
         return Ok(None);
     }
 
-    let page = scan.first(Query::Get(key.clone(), None)).await?;
-    let exists = page.is_some_and(|page| !page.answer.entries.is_empty());
+    let exists = !scan
+        .answer(Query::Get(key.clone(), None))
+        .await?
+        .entries
+        .is_empty();
     Ok(exists.then_some(key))
 }
 
 /// Returns whether the members have begun to drop all keys that start with `prefix`.
 async fn is_dropped(scan: &Scan<'_>, prefix: &Bytes) -> Result<bool, RequestError> {
-    let query = Query::Closings(Range::of(prefix.clone())).limited(1);
-    let page = scan.first(query).await?;
-    let mut closings = page.iter().flat_map(|page| &page.answer.closings);
-    Ok(closings.any(|found| prefix.starts_with(&found.prefix) && found.phase >= Phase::Dropping))
+    let closing = scan.closing(prefix).await?;
+    Ok(closing
+        .is_some_and(|found| prefix.starts_with(&found.prefix) && found.phase >= Phase::Dropping))
 }
 
 /// Returns the prefix of the pieces of the documents that the records under `prefix` have.
@@ -347,8 +344,7 @@ async fn begun_under(scan: &Scan<'_>, prefix: &[u8]) -> Result<Vec<Bytes>, Reque
 
 async fn has_entries(scan: &Scan<'_>, prefix: &Bytes) -> Result<bool, RequestError> {
     let query = Query::List(Range::of(prefix.clone()), None).limited(1);
-    let page = scan.first(query).await?;
-    Ok(page.is_some_and(|page| !page.answer.entries.is_empty()))
+    Ok(!scan.answer(query).await?.entries.is_empty())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use consortium_records::{Closing, ClosingRequest, Operation, Phase, Who};
 
 use super::{Error, History, Member, Next, Options, Unfinished, is_voted, location_of};
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct State {
     pub(super) options: Options,
     /// The closing of the prefix, or else one that overlaps it.
@@ -116,21 +116,7 @@ impl State {
     pub(super) fn new(options: Options) -> Self {
         Self {
             options,
-            closing: None,
-            request: None,
-            owner: None,
-            is_writable: false,
-            has_no_records: false,
-            is_ballot_open: false,
-            reviewed_height: Height(0),
-            location: None,
-            is_behind: false,
-            is_cancelled: false,
-            hiding_space: None,
-            open_records: None,
-            unfinished: None,
-            closing_ballot: None,
-            ends_inside_segment: false,
+            ..Self::default()
         }
     }
 

@@ -38,7 +38,6 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use consortium_api::{ProblemCode, SignerEntry, Wait as Until};
-use consortium_application::kv;
 use consortium_blocks::Feature;
 use consortium_books::{BookError, Books, locations};
 use consortium_client::AskError;
@@ -60,7 +59,7 @@ pub(crate) use self::reader::{each_page, is_dropped, rulebook};
 pub use self::records::{Unfinished, can_be_in_breach, in_breach, unfinished};
 pub(crate) use self::records::{in_breach_for, writers};
 use crate::effects::Effect;
-use crate::ledger::{Clients, Ledger};
+use crate::ledger::{Clients, Ledger, empty_operation};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::rights::as_owner;
 use crate::upgrade::rules_as_to;
@@ -266,8 +265,6 @@ impl<'a, S: Signers> Close<'a, S> {
     /// Makes the ledger produce one block, and more while the closing `is_busy`, because only
     /// blocks advance it.
     async fn advance(&mut self, is_busy: fn(Phase) -> bool) -> Result<(), Error<S::Error>> {
-        let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
-        let nothing = Bytes::from(nothing.expect("an empty operation must be within the limits"));
         let secret = match self.state.options.members.first() {
             Some(member) => votes::identity(&member.dir)?,
             None => self.signers.submitter().map_err(Error::Signer)?,
@@ -279,7 +276,7 @@ impl<'a, S: Signers> Close<'a, S> {
             .map_err(AccessError::from)?;
 
         loop {
-            let submitted = client.submit(nothing.clone(), Until::Durable).await;
+            let submitted = client.submit(empty_operation(), Until::Durable).await;
             submitted.map_err(|error| AccessError::Request(error.into()))?;
 
             self.read().await?;

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_client::Page;
@@ -12,7 +11,7 @@ use consortium_documents::Document;
 use consortium_records::{Moment, Query};
 
 use super::{Error, Event, fields, store};
-use crate::procedure::{History, Next, Procedure, Reporter};
+use crate::procedure::Reporter;
 use crate::rights::{as_owner, write_secret};
 
 /// Where the bytes come from, and where they go.
@@ -36,17 +35,6 @@ pub struct Lookup<'a> {
     pub proof: Option<&'a Path>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    Download,
-    /// Reports that there are bytes, but no store in which to check them.
-    SkipUnchecked,
-    /// Reports that there is a store, but no bytes were uploaded.
-    SkipUnstored,
-    SaveProof,
-}
-
-#[derive(Clone)]
 pub struct Outcome {
     pub document: Document,
     /// The height of the block that has recorded or proposed the document. A credential for a
@@ -56,37 +44,38 @@ pub struct Outcome {
     pub reveals_secret: bool,
 }
 
-/// The document, and what the user has asked for.
-pub struct State {
-    pub(super) found: Outcome,
-    pub(super) has_store: bool,
-    pub(super) wants_file: bool,
-    pub(super) wants_proof: bool,
+/// What happens to a document's bytes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Fetch {
+    Download,
+    /// There are bytes, but no store in which to check them.
+    Unchecked,
+    /// There is a store, but no bytes were uploaded.
+    Unstored,
+    Nothing,
 }
 
-pub(super) fn next_step(state: &State, history: &History<Step, !>) -> Next<Step, !, Outcome> {
-    let is_stored = state.found.document.id().is_some();
-    let mut steps = Vec::new();
-
-    if state.found.document.at().is_some() {
-        if state.wants_file || !state.wants_proof {
-            steps.push(Step::Download);
+impl Transfer<'_> {
+    pub(super) fn fetch_for(self, document: &Document, wants_proof: bool) -> Fetch {
+        let is_stored = document.id().is_some();
+        if self.out.is_some() {
+            return Fetch::Download;
         }
-    } else if state.wants_file || state.has_store && is_stored {
-        steps.push(Step::Download);
-    } else if state.has_store {
-        // The store may come from the environment, and must not fail a request for a proof.
-        steps.push(Step::SkipUnstored);
-    } else if is_stored && !state.wants_proof {
-        steps.push(Step::SkipUnchecked);
-    }
-    if state.wants_proof {
-        steps.push(Step::SaveProof);
-    }
+        if document.at().is_some() {
+            return if wants_proof {
+                Fetch::Nothing
+            } else {
+                Fetch::Download
+            };
+        }
 
-    match steps.into_iter().find(|step| !history.has_taken(step)) {
-        Some(step) => Next::Step(step),
-        None => Next::Done(state.found.clone()),
+        match self.store {
+            Some(_) if is_stored => Fetch::Download,
+            // The store may come from the environment, and must not fail a request for a proof.
+            Some(_) => Fetch::Unstored,
+            None if is_stored && !wants_proof => Fetch::Unchecked,
+            None => Fetch::Nothing,
+        }
     }
 }
 
@@ -174,12 +163,28 @@ impl<'a> Get<'a> {
         self.pieces = pieces;
     }
 
-    fn proof_path(&self) -> Option<&'a Path> {
-        self.entry.as_ref()?.0.proof
+    /// Fetches and checks the bytes, and saves the proof if one is wanted.
+    pub async fn run(mut self, report: Reporter<'_, Event>) -> Result<Outcome, Error> {
+        let proof = self.entry.as_ref().and_then(|(lookup, _)| lookup.proof);
+        let document = &self.found.document;
+        let Transfer { store, out } = self.transfer;
+        match self.transfer.fetch_for(document, proof.is_some()) {
+            Fetch::Download => match (document.at(), store) {
+                (None, Some(url)) => store::download(document, url, out, report)?,
+                _ => store::download_from_members(&self.pieces, document, out, report).await?,
+            },
+            Fetch::Unchecked => report(Event::NotChecked),
+            Fetch::Unstored => report(Event::OnlyDigest),
+            Fetch::Nothing => {}
+        }
+
+        if let Some(path) = proof {
+            self.save_proof(path).await?;
+        }
+        Ok(self.found)
     }
 
-    async fn save_proof(&mut self) -> Result<(), Error> {
-        let path = self.proof_path().expect("a proof was requested");
+    async fn save_proof(&mut self, path: &Path) -> Result<(), Error> {
         let (lookup, version) = self.entry.as_ref().expect("only an entry has a proof");
         let entries = match lookup.at {
             Some(moment) => lookup.entries.at(moment),
@@ -266,55 +271,4 @@ async fn discloses_more(
         return Ok(false);
     }
     Ok(entries.confidential_prefix(&entry.key).await?.is_some())
-}
-
-impl Procedure for Get<'_> {
-    type State = State;
-    type Step = Step;
-    type Wait = !;
-    type Event = Event;
-    type Outcome = Outcome;
-    type Error = Error;
-
-    async fn observe(
-        &mut self,
-        _: &History<Step, !>,
-        _: Reporter<'_, Event>,
-    ) -> Result<State, Error> {
-        Ok(State {
-            found: self.found.clone(),
-            has_store: self.transfer.store.is_some(),
-            wants_file: self.transfer.out.is_some(),
-            wants_proof: self.proof_path().is_some(),
-        })
-    }
-
-    fn next_step(
-        state: &State,
-        history: &History<Step, !>,
-    ) -> Result<Next<Step, !, Outcome>, Error> {
-        Ok(next_step(state, history))
-    }
-
-    async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
-        match step {
-            Step::Download => {
-                let document = &self.found.document;
-                let out = self.transfer.out;
-                match (document.at(), self.transfer.store) {
-                    (None, Some(url)) => store::download(document, url, out, report)?,
-                    _ => store::download_from_members(&self.pieces, document, out, report).await?,
-                }
-            }
-            Step::SkipUnchecked => report(Event::NotChecked),
-            Step::SkipUnstored => report(Event::OnlyDigest),
-            Step::SaveProof => self.save_proof().await?,
-        }
-        Ok(())
-    }
-
-    /// Every step has had its effect when it returns.
-    fn timeout(&self) -> Duration {
-        Duration::ZERO
-    }
 }

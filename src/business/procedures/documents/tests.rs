@@ -1,21 +1,18 @@
-//! Tests which steps a document needs, and runs that are interrupted after each of them.
+//! Tests the recording and fetching of documents.
 
 use std::fs;
+use std::path::Path;
 
 use consortium_api::Wait;
 use consortium_application::kv;
-use consortium_committee::Height;
 use consortium_documents::Document;
 use consortium_records::{Code, Mode};
 use consortium_rulebook::Rulebook;
 
-use super::get::Step::{Download, SaveProof, SkipUnchecked, SkipUnstored};
-use super::get::{self, Get, Lookup, Transfer};
-use super::put::Step::{Check, ReadFile, RemovePieces, Submit};
-use super::put::{self, Put, Request};
+use super::get::{Fetch, Get, Lookup, Transfer};
+use super::put::{Request, put};
 use super::{Destination, Error, fields};
-use crate::procedure::{History, Next};
-use crate::testing::{APPLICATION, Owner, PLAIN, SPACES, TestLedger, interrupted};
+use crate::testing::{APPLICATION, Owner, PLAIN, SPACES, TestLedger};
 
 const TEXT: &str = "Bob buys 40 chairs";
 
@@ -30,57 +27,26 @@ fn document(is_stored: bool) -> Document {
 }
 
 #[test]
-fn a_document_is_submitted_only_after_the_check_and_the_upload() {
-    for (taken, has_document, want) in [
-        (&[][..], false, Check),
-        (&[Check], false, ReadFile),
-        (&[Check, ReadFile], false, ReadFile),
-        (&[Check, ReadFile], true, Submit),
-    ] {
-        let state = put::State {
-            document: has_document.then(|| document(true)),
-            outcome: None,
-        };
-        let next = put::next_step(&state, &History::of(taken.to_vec(), Vec::new()));
-        assert!(
-            matches!(next, Next::Step(step) if step == want),
-            "{taken:?}"
-        );
-    }
-}
-
-#[test]
 fn bytes_are_fetched_if_they_were_stored_or_a_file_is_wanted() {
     for (is_stored, has_store, wants_file, wants_proof, want) in [
-        (true, true, false, false, &[Download][..]),
-        (true, true, true, true, &[Download, SaveProof]),
-        (true, false, false, false, &[SkipUnchecked]),
-        (true, false, false, true, &[SaveProof]),
-        (false, true, true, false, &[Download]),
-        (false, true, false, true, &[SkipUnstored, SaveProof]),
-        (false, false, false, false, &[]),
+        (true, true, false, false, Fetch::Download),
+        (true, true, true, true, Fetch::Download),
+        (true, false, false, false, Fetch::Unchecked),
+        (true, false, false, true, Fetch::Nothing),
+        (false, true, true, false, Fetch::Download),
+        (false, true, false, true, Fetch::Unstored),
+        (false, false, false, false, Fetch::Nothing),
     ] {
-        let state = get::State {
-            found: get::Outcome {
-                document: document(is_stored),
-                height: Some(Height(1)),
-                reveals_secret: false,
-            },
-            has_store,
-            wants_file,
-            wants_proof,
+        let transfer = Transfer {
+            store: has_store.then_some("store"),
+            out: wants_file.then_some(Path::new("out")),
         };
-
-        let mut steps = Vec::new();
-        while let Next::Step(step) = get::next_step(&state, &History::of(steps.clone(), vec![])) {
-            steps.push(step);
-        }
-        assert_eq!(steps, want);
+        assert_eq!(transfer.fetch_for(&document(is_stored), wants_proof), want);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn interrupted_runs_record_and_fetch_a_document_in_every_kind_of_space() {
+async fn a_document_is_recorded_and_fetched_in_every_kind_of_space() {
     let members = TestLedger::start(APPLICATION, 1).await;
     let owner = Owner::with_spaces(&members, Mode::Once).await;
     let [path, store, out, proof] = ["in", "store", "out", "proof"].map(|name| members.path(name));
@@ -95,35 +61,28 @@ async fn interrupted_runs_record_and_fetch_a_document_in_every_kind_of_space() {
             parties: &[],
             lifetime_seconds: 0,
         };
-        let fresh = async |_: &[put::Step]| Put::new(&owner.entries, request);
+        put(&owner.entries, request, &mut drop).await.unwrap();
 
-        // The write of the third run executes, so the space rejects those of the later runs.
-        let runs = interrupted(fresh, |step| *step != RemovePieces).await;
-        assert_eq!(runs.steps, [Check, ReadFile, Submit, RemovePieces]);
-        let rejected = runs.result.unwrap();
+        let rejected = put(&owner.entries, request, &mut drop).await.unwrap();
         assert_eq!(rejected.submitted.result.unwrap().code, Code::Fixed as u16);
         let removed = store.join(rejected.document.id().unwrap());
         assert!(!removed.join("00000000").exists(), "{prefix}");
 
-        let fresh = async |_: &[get::Step]| {
-            let lookup = Lookup {
-                entries: &owner.entries,
-                key: key.clone().into(),
-                field: None,
-                at: None,
-                proof: Some(&proof),
-            };
-            let transfer = Transfer {
-                store: store.to_str(),
-                out: Some(&out),
-            };
-            let get = Get::of_entry(lookup, transfer, |_| {}).await;
-            get.unwrap()
+        let lookup = Lookup {
+            entries: &owner.entries,
+            key: key.clone().into(),
+            field: None,
+            at: None,
+            proof: Some(&proof),
         };
-        let runs = interrupted(fresh, |_| true).await;
+        let transfer = Transfer {
+            store: store.to_str(),
+            out: Some(&out),
+        };
+        let get = Get::of_entry(lookup, transfer, |_| {}).await;
+        let found = get.unwrap().run(&mut drop).await.unwrap();
 
-        assert_eq!(runs.steps, [Download, SaveProof]);
-        assert_eq!(runs.result.unwrap().reveals_secret, prefix != PLAIN);
+        assert_eq!(found.reveals_secret, prefix != PLAIN);
         assert_eq!(fs::read_to_string(&out).unwrap(), TEXT);
         fs::remove_file(&out).unwrap();
         fs::remove_file(&proof).expect("the proof was saved");

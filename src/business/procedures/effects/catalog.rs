@@ -72,9 +72,7 @@ pub(super) fn shortens(change: &SpaceChange, keep: Keep) -> bool {
 
 /// Returns the rulebook in effect, if there is one that this release can read.
 pub(super) async fn rulebook(scan: &Scan<'_>) -> Result<Option<Rulebook>, Reason> {
-    let page = scan.first(Query::Get(RULEBOOK.into(), None)).await?;
-    let entry = page.and_then(|mut page| page.answer.entries.pop());
-    let text = entry.and_then(|entry| entry.version?.value);
+    let text = scan.value(RULEBOOK).await?;
     Ok(text.and_then(|text| Rulebook::parse(&String::from_utf8_lossy(&text)).ok()))
 }
 

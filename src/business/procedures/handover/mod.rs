@@ -22,7 +22,7 @@ use crate::consent::{AnnounceError, ClientConsent};
 use crate::field_spaces;
 use crate::home::{self, Home};
 use crate::ledger::{Ledger, RequestError};
-use crate::procedure::{Reporter, run};
+use crate::procedure::Reporter;
 use crate::repair::{self, NewKey, judge};
 use crate::survey::{self, Owned, has_reading_key};
 
@@ -227,12 +227,15 @@ impl Handover for Spaces<'_> {
             }),
             (event, _) => report(Event::Spaces(event)),
         };
-        let accept = Accept::new(ledger, self.home, identity, new_key, Some(old)).await?;
-        let acceptance = run(accept, report).await;
+        let accept = Accept {
+            ledger,
+            home: self.home,
+            signer: identity,
+        };
 
         Ok(HandedOver {
             lacks_reading_key,
-            acceptance: acceptance.map_err(repair::Error::from)?,
+            acceptance: Box::pin(accept.run(new_key, Some(old), report)).await?,
         })
     }
 }
@@ -303,9 +306,12 @@ async fn repeat(
     report: Reporter<'_, repair::Event>,
 ) -> Result<HandedOver, Error> {
     let key = new.key;
-    let accept = Accept::new(ledger, home, identity, new, None).await?;
-    let acceptance = run(accept, &mut |event| report(event)).await;
-    let acceptance = acceptance.map_err(repair::Error::from)?;
+    let accept = Accept {
+        ledger,
+        home,
+        signer: identity,
+    };
+    let acceptance = Box::pin(accept.run(new, None, report)).await?;
 
     let is_awaited = !acceptance.waiting.is_empty() || !acceptance.repairs.remains.is_empty();
     Ok(HandedOver {

@@ -12,7 +12,7 @@ use consortium_blocks::NAME_BYTES_MAX;
 use consortium_books::{BookError, Books};
 use consortium_crypto::Digest;
 use consortium_records::LOCATION_BYTES_MAX;
-use consortium_storage::{Access, ObjectsError, without_secrets};
+use consortium_storage::{Access, Objects, ObjectsError, without_secrets};
 use tokio::task::block_in_place;
 
 use crate::closing::{location_of, open_books};
@@ -20,6 +20,7 @@ use crate::closing::{location_of, open_books};
 /// How long a store that does not respond is left alone. Each book would otherwise wait for it.
 const DOWN_FOR: Duration = Duration::from_secs(30);
 
+#[derive(Default)]
 pub(super) struct Archive {
     pub(super) url: String,
     /// The books whose anchors were found here after their closings had become final.
@@ -35,10 +36,7 @@ impl Archive {
     pub(super) fn new(url: String) -> Self {
         Self {
             url,
-            final_books: BTreeSet::new(),
-            books: None,
-            outage: None,
-            has_no_bucket: false,
+            ..Self::default()
         }
     }
 
@@ -53,7 +51,7 @@ impl Archive {
         self.has_no_bucket = false;
 
         // A directory can be removed while we have it open.
-        if self.directory().is_some_and(|path| !path.exists()) {
+        if Objects::directory_of(&self.url).is_some_and(|path| !path.exists()) {
             self.books = None;
         }
         if self.books.is_none() {
@@ -112,22 +110,14 @@ impl Archive {
         }
 
         let place = without_keeper(location, member);
-        let Some(path) = self.directory() else {
+        let Some(path) = Objects::directory_of(&self.url) else {
             return place == shortest_form(without_secrets(&self.url).trim_end_matches('/'));
         };
 
         // The machine may have been renamed, and the directory may be gone.
-        let path = path.canonicalize().unwrap_or_else(|_| path.into());
+        let path = path.canonicalize().unwrap_or(path);
         let host = place.split_once(':').map_or("", |(host, _)| host);
         place == shortest_form(&format!("{host}:{}", path.display()))
-    }
-
-    fn directory(&self) -> Option<&Path> {
-        match self.url.strip_prefix("file://") {
-            Some(path) => Some(Path::new(path)),
-            None if self.url.contains("://") => None,
-            None => Some(Path::new(&self.url)),
-        }
     }
 }
 

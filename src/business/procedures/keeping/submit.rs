@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use consortium_application::kv;
+use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_crypto::SecretKey;
 use consortium_datadir::keys;
@@ -12,7 +12,7 @@ use tokio::task::block_in_place;
 
 use super::decision::block_pause;
 use super::report::{Kind, Problem};
-use crate::ledger::{Clients, Ledger};
+use crate::ledger::{Clients, Ledger, empty_operation};
 use crate::votes;
 
 /// How long nothing is submitted after a failure. Each book would otherwise wait for a timeout, or
@@ -20,6 +20,7 @@ use crate::votes;
 const MUTED_FOR: Duration = Duration::from_secs(30);
 
 /// Signs with the member's identity key.
+#[derive(Default)]
 pub(super) struct Submitter {
     dir: PathBuf,
     /// The key is read when it is first needed, so that a protected one is decrypted only once.
@@ -33,9 +34,7 @@ impl Submitter {
     pub(super) fn new(dir: PathBuf) -> Self {
         Self {
             dir,
-            secret: None,
-            failure: None,
-            has_submitted: false,
+            ..Self::default()
         }
     }
 
@@ -60,16 +59,15 @@ impl Submitter {
         operation: &Operation,
     ) -> Result<(), Problem> {
         let bytes = operation.to_bytes().map_err(not_submitted)?;
-        self.submit(ledger, bytes).await
+        self.submit(ledger, bytes.into()).await
     }
 
     /// Makes the ledger produce a block.
     pub(super) async fn make_block(&mut self, ledger: &Ledger) -> Result<(), Problem> {
-        let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
-        self.submit(ledger, nothing.map_err(not_submitted)?).await
+        self.submit(ledger, empty_operation()).await
     }
 
-    async fn submit(&mut self, ledger: &Ledger, operation: Vec<u8>) -> Result<(), Problem> {
+    async fn submit(&mut self, ledger: &Ledger, operation: Bytes) -> Result<(), Problem> {
         if let Some((reason, since)) = &self.failure
             && since.elapsed() < MUTED_FOR
         {
@@ -78,7 +76,7 @@ impl Submitter {
 
         let submitted = match self.secret() {
             Ok(secret) => {
-                let submitted = ledger.records_submit(secret, operation.into()).await;
+                let submitted = ledger.records_submit(secret, operation).await;
                 submitted.map_err(|error| error.to_string())
             }
             Err(error) => Err(error.to_string()),

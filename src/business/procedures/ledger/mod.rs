@@ -4,6 +4,7 @@ mod scan;
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
+use consortium_application::kv;
 use consortium_client::{Client, Members, Options};
 use consortium_crypto::SecretKey;
 pub use consortium_procedures::ledger::*;
@@ -60,4 +61,12 @@ impl Clients for Ledger {
         let client = self.records_client(secret).await?;
         Ok(client.submit(operation, Wait::Durable).await?)
     }
+}
+
+/// Returns an operation that changes nothing, for work that advances only with new blocks.
+pub(crate) fn empty_operation() -> Bytes {
+    let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
+    nothing
+        .expect("an empty operation must be within the limits")
+        .into()
 }

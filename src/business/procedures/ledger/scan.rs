@@ -1,8 +1,9 @@
 //! Runs several queries for a task that must also work on a ledger that has no such queries.
 
+use bytes::Bytes;
 use consortium_application::{Service, offers};
 use consortium_client::{AskError, Page, TrustRoot};
-use consortium_records::Query;
+use consortium_records::{Answer, Closing, LIMIT_MAX, Query, Range, Space};
 
 use super::{Clients, Ledger, Progress, RequestError};
 
@@ -43,6 +44,56 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Returns the first page's answer, which is empty if there is no page.
+    pub async fn answer(&self, query: Query) -> Result<Answer, RequestError> {
+        Ok(self
+            .first(query)
+            .await?
+            .map(|page| page.answer)
+            .unwrap_or_default())
+    }
+
+    /// Returns the current value of `key`.
+    pub async fn value(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, RequestError> {
+        let mut answer = self.answer(Query::Get(key.into(), None)).await?;
+        Ok(answer.entries.pop().and_then(|entry| entry.version?.value))
+    }
+
+    /// Returns the first closing that overlaps `prefix`.
+    pub(crate) async fn closing(&self, prefix: &Bytes) -> Result<Option<Closing>, RequestError> {
+        let query = Query::Closings(Range::of(prefix.clone())).limited(1);
+        Ok(self.answer(query).await?.closings.pop())
+    }
+
+    /// Returns the `items` of all pages.
+    pub async fn all<T: Clone>(
+        &self,
+        query: Query,
+        items: impl Fn(&Answer) -> &Vec<T>,
+    ) -> Result<Vec<T>, RequestError> {
+        let mut all = Vec::new();
+        let add = |page: &Page| all.extend_from_slice(items(&page.answer));
+        self.each_page(query.limited(LIMIT_MAX), add).await?;
+        Ok(all)
+    }
+
+    /// Returns the spaces that overlap `prefix`.
+    pub async fn spaces(&self, prefix: impl Into<Bytes>) -> Result<Vec<Space>, RequestError> {
+        self.all(Query::Spaces(Range::of(prefix)), |answer| &answer.spaces)
+            .await
+    }
+
+    /// Returns the closings that overlap `prefix`.
+    pub(crate) async fn closings(
+        &self,
+        prefix: impl Into<Bytes>,
+    ) -> Result<Vec<Closing>, RequestError> {
+        self.all(Query::Closings(Range::of(prefix)), |answer| {
+            &answer.closings
+        })
+        .await
+    }
+
     pub async fn next(&self, page: &Page) -> Result<Option<Page>, RequestError> {
         let next = self
             .ledger
@@ -66,14 +117,11 @@ impl<'a> Scan<'a> {
     }
 
     fn failed(&self, error: AskError) -> RequestError {
-        match error {
-            AskError::Malformed(reason) if self.ledger.genesis.is_some() => {
-                RequestError::Unverified { reason }
-            }
-            AskError::Malformed(_)
-            | AskError::Broken(_)
-            | AskError::Silent
-            | AskError::Problem(_) => self.ledger.unserved(error),
+        if self.ledger.genesis.is_some()
+            && let AskError::Malformed(reason) = error
+        {
+            return RequestError::Unverified { reason };
         }
+        self.ledger.unserved(error)
     }
 }

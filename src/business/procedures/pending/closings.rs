@@ -37,23 +37,19 @@ pub async fn closings(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<It
     };
 
     let mut dropped = BTreeMap::new();
-    let query = Query::Closings(Range::of("")).limited(LIMIT_MAX);
-    scan.each_page(query, |page| {
-        for closing in page.answer.closings.iter().cloned() {
-            let prefix = closing.prefix.clone();
-            if closing.phase >= Phase::Dropping {
-                dropped.insert(prefix, closing);
-                continue;
-            }
-
-            let confirmed = &closing.confirmations;
-            let missing = awaited(members, |name| {
-                is_keeper(name) && confirmed.iter().all(|by| by.member != name)
-            });
-            waiting.push((prefix, Item::new(Matter::Closing(closing), missing)));
+    for closing in scan.closings("").await? {
+        let prefix = closing.prefix.clone();
+        if closing.phase >= Phase::Dropping {
+            dropped.insert(prefix, closing);
+            continue;
         }
-    })
-    .await?;
+
+        let confirmed = &closing.confirmations;
+        let missing = awaited(members, |name| {
+            is_keeper(name) && confirmed.iter().all(|by| by.member != name)
+        });
+        waiting.push((prefix, Item::new(Matter::Closing(closing), missing)));
+    }
 
     waiting.retain(|(_, item)| !item.waiting_for.is_empty());
     if waiting.is_empty() {

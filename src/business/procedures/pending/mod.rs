@@ -111,6 +111,18 @@ pub enum Source {
     Rulebooks,
 }
 
+impl Matter {
+    /// Returns the prefix that a consent to this would freeze or drop.
+    fn closed_prefix(&self) -> Option<&Bytes> {
+        let (Self::ClosingRequest(ClosingRequest { prefix, .. })
+        | Self::Closing(Closing { prefix, .. })) = self
+        else {
+            return None;
+        };
+        Some(prefix)
+    }
+}
+
 impl Pending {
     fn add(&mut self, source: Source, found: Result<Vec<Item>, RequestError>) {
         match found {
@@ -342,16 +354,9 @@ fn owner_requests(ballots: Ballots, members: &[NamedMember]) -> Vec<Item> {
 }
 
 async fn add_effects(ledger: &Ledger, items: &mut [Item]) {
-    let may_have_effect = |item: &&mut Item| match &item.matter {
-        Matter::Ballot(ballot) => ballot.kind == "application",
-        Matter::ClosingRequest(_) | Matter::Closing(_) => true,
-        Matter::Upgrade { .. }
-        | Matter::Agreement { .. }
-        | Matter::BlockedSpace(_)
-        | Matter::Companions(_)
-        | Matter::Rulebook { .. }
-        | Matter::UngrantedReaders { .. }
-        | Matter::OwnerRequest { .. } => false,
+    let may_have_effect = |item: &&mut Item| {
+        matches!(&item.matter, Matter::Ballot(ballot) if ballot.kind == "application")
+            || item.matter.closed_prefix().is_some()
     };
     let chosen = items.iter_mut().filter(may_have_effect).take(EFFECTS_MAX);
     join_all(chosen.map(async |item| item.effect = effect_of(ledger, &item.matter).await)).await;
@@ -359,22 +364,15 @@ async fn add_effects(ledger: &Ledger, items: &mut [Item]) {
 
 /// A failure is not reported, because the item is still listed.
 async fn effect_of(ledger: &Ledger, matter: &Matter) -> Option<Effect> {
-    match matter {
-        Matter::Ballot(ballot) => {
-            let list = ledger.membership(false).await.ok()?;
-            let entry = list.ballots.iter().find(|entry| entry.id == ballot.id)?;
-            effects::of_ballot(ledger, entry).await.ok()?
-        }
-        Matter::ClosingRequest(request) => effects::of_closing(ledger, &request.prefix).await.ok(),
-        Matter::Closing(closing) => effects::of_closing(ledger, &closing.prefix).await.ok(),
-        Matter::Upgrade { .. }
-        | Matter::Agreement { .. }
-        | Matter::BlockedSpace(_)
-        | Matter::Companions(_)
-        | Matter::Rulebook { .. }
-        | Matter::UngrantedReaders { .. }
-        | Matter::OwnerRequest { .. } => None,
-    }
+    let Matter::Ballot(ballot) = matter else {
+        return effects::of_closing(ledger, matter.closed_prefix()?)
+            .await
+            .ok();
+    };
+
+    let list = ledger.membership(false).await.ok()?;
+    let entry = list.ballots.iter().find(|entry| entry.id == ballot.id)?;
+    effects::of_ballot(ledger, entry).await.ok()?
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::Wait;
-use consortium_application::kv;
 use consortium_client::confidential::{Change, Keyring};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_records::unstable::INCOMPLETE_TOTALS;
@@ -21,7 +20,7 @@ use consortium_rulebook::{Rulebook, Space};
 use super::state::{Adopted, Proposed, Records};
 use super::{Error, Plan};
 use crate::home::{self, Home};
-use crate::ledger::{Clients, Ledger, RequestError};
+use crate::ledger::{Clients, Ledger, RequestError, empty_operation};
 use crate::procedure::{self, Procedure, Reporter};
 use crate::{rejection, survey};
 
@@ -345,19 +344,16 @@ pub async fn grant(
 
 async fn has_incomplete_totals(records: &Records<'_>) -> Result<bool, Error> {
     let query = Query::List(Range::of(INCOMPLETE_TOTALS), None).limited(1);
-    let page = records.scan.first(query).await?;
-    Ok(page.is_some_and(|page| !page.answer.entries.is_empty()))
+    Ok(!records.scan.answer(query).await?.entries.is_empty())
 }
 
 /// Makes the ledger produce blocks while a total is incomplete, because only blocks advance it.
 async fn complete_totals(records: &Records<'_>, identity: &SecretKey) -> Result<(), Error> {
-    let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
-    let nothing = Bytes::from(nothing.expect("an empty operation must be within the limits"));
-
     while has_incomplete_totals(records).await? {
-        let client = records.ledger.records_client(identity.clone()).await?;
-        let submitted = client.submit(nothing.clone(), Wait::Durable).await;
-        submitted.map_err(RequestError::from)?;
+        records
+            .ledger
+            .records_submit(identity.clone(), empty_operation())
+            .await?;
     }
     Ok(())
 }

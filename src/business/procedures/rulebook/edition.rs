@@ -1,6 +1,6 @@
 //! Describes what changes when a ledger gets its first rulebook of edition 2.
 
-use consortium_records::{Declarations, LIMIT_MAX, Query, Range, is_for_fields};
+use consortium_records::{Declarations, is_for_fields};
 
 use super::export::holds_shared_tables;
 use super::sentences::{Section, Topic, list, shown};
@@ -19,12 +19,7 @@ pub(super) async fn section(
                 another rulebook changes them. This cannot be undone.";
     section.add(Topic::Change, text);
 
-    let mut outside = Vec::new();
-    let query = Query::Spaces(Range::of("")).limited(LIMIT_MAX);
-    records
-        .scan
-        .each_page(query, |page| outside.extend(page.answer.spaces.clone()))
-        .await?;
+    let mut outside = records.scan.spaces("").await?;
     outside.retain(|space| {
         declarations.fields_of(&space.prefix).is_none()
             && !holds_shared_tables(space)

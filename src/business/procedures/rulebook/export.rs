@@ -1,7 +1,7 @@
 //! Writes the spaces of a ledger as a rulebook.
 
 use bytes::Bytes;
-use consortium_records::{LIMIT_MAX, Query, Range, Space, TABLES, is_for_fields};
+use consortium_records::{Space, TABLES, is_for_fields};
 use consortium_rulebook::{Rulebook, SPACES_MAX};
 
 use super::state::Records;
@@ -20,11 +20,7 @@ pub struct Exported {
 /// Returns the rulebook in effect in edition 2, and adds the spaces under `prefixes`. If there is
 /// neither a rulebook nor a prefix, it describes all spaces.
 pub async fn export(records: &Records<'_>, prefixes: &[Bytes]) -> Result<Exported, Error> {
-    let mut spaces = Vec::new();
-    let query = Query::Spaces(Range::of("")).limited(LIMIT_MAX);
-    let scan = &records.scan;
-    scan.each_page(query, |page| spaces.extend(page.answer.spaces.clone()))
-        .await?;
+    let mut spaces = records.scan.spaces("").await?;
     spaces.retain(|space| !holds_shared_tables(space) && !is_for_fields(&space.prefix));
 
     let current = records.current().await?;

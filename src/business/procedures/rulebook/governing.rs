@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use consortium_client::confidential::{Names, is_private, public_part};
 use consortium_client::{Neighbours, PagesFile, ProvedAnswer};
-use consortium_records::{Moment, Query, RULEBOOK, RULEBOOK_PARTIES, Range, Version};
+use consortium_records::{Moment, Query, RULEBOOK, RULEBOOK_PARTIES, Version};
 use consortium_rulebook::Rulebook;
 use consortium_rules::RuleSet;
 
@@ -50,9 +50,10 @@ impl Governing {
             key: key.clone(),
             version,
         };
-        let page = records.scan.first(query).await?;
-        let version = page.and_then(|mut page| page.answer.entries.pop()?.version);
-        let version = version.ok_or(Error::NoVersion)?;
+        let entry = records.scan.answer(query).await?.entries.pop();
+        let version = entry
+            .and_then(|entry| entry.version)
+            .ok_or(Error::NoVersion)?;
 
         let trust = records.ledger.trust()?;
         let entries = records.ledger.records_asks().entries(trust);
@@ -140,17 +141,9 @@ async fn is_stored_key(records: &Records<'_>, key: &Bytes) -> Result<bool, Error
     /// The length of the hash that stands for a hidden name.
     const TAG_DIGITS: usize = 64;
 
-    let mut prefix = None;
-    let query = Query::Spaces(Range::of(public_part(key.clone())));
-    let find = |page: &consortium_client::Page| {
-        let mut prefixes = page.answer.spaces.iter().map(|space| &space.prefix);
-        if let Some(found) = prefixes.find(|prefix| key.starts_with(prefix)) {
-            prefix = Some(found.clone());
-        }
-    };
-    records.scan.each_page(query, find).await?;
-
-    let Some(prefix) = prefix else {
+    let spaces = records.scan.spaces(public_part(key.clone())).await?;
+    let mut prefixes = spaces.into_iter().map(|space| space.prefix);
+    let Some(prefix) = prefixes.find(|prefix| key.starts_with(prefix)) else {
         return Ok(false);
     };
     let name = &key[prefix.len()..];

@@ -352,25 +352,23 @@ async fn earlier_use(
     declared: &SpaceTerms,
 ) -> Result<Option<String>, Error> {
     // A closing reserves its prefix even if a list shows no record there.
-    if let Some(closed) = records.closed_prefix(&declared.prefix).await? {
+    if let Some(closed) = records.scan.closing(&declared.prefix).await? {
         return Ok(Some(format!(
             "A new space needs a prefix without records, but {} has been closed. Choose another \
              prefix.",
-            shown(&closed)
+            shown(&closed.prefix)
         )));
     }
 
     let query = Query::List(Range::of(declared.prefix.clone()), None).limited(1);
-    let page = records.scan.first(query).await?;
-    if let Some(entry) = page.and_then(|mut page| page.answer.entries.pop()) {
+    if let Some(entry) = records.scan.answer(query).await?.entries.pop() {
         return Ok(Some(occupied(&declared.owner, &entry)));
     }
 
     // A new space purges the deleted records under its prefix, but only if their histories are
     // short. They are longer if a vote has removed an earlier space. This looks at one page only.
     let query = Query::histories(declared.prefix.clone(), None);
-    let page = records.scan.first(query).await?;
-    let versions = page.map(|page| page.answer.entries).unwrap_or_default();
+    let versions = records.scan.answer(query).await?.entries;
     for history in versions.chunk_by(|one, next| one.key == next.key) {
         if history.len() as u64 > u64::from(Keep::OUTSIDE.versions) {
             return Ok(Some(format!(

@@ -392,11 +392,8 @@ pub(super) async fn unannounced(records: &Records<'_>, book: &Rulebook) -> Resul
     let mut lacking = possible_readers(book);
     let identities = lacking.iter().flat_map(|name| records.names.key_of(name));
     for keys in Vec::from_iter(identities).chunks(KEYS_PER_QUERY) {
-        let page = records
-            .scan
-            .first(Query::ReadingKeys(keys.to_vec()))
-            .await?;
-        for announced in page.iter().flat_map(|page| &page.answer.reading_keys) {
+        let query = Query::ReadingKeys(keys.to_vec());
+        for announced in records.scan.answer(query).await?.reading_keys {
             lacking.retain(|name| records.names.key_of(name) != Some(announced.stamp.client));
         }
     }

@@ -101,14 +101,8 @@ impl<'a> Records<'a> {
 
     /// Returns the declarations of the rulebook in effect, if that has edition 2.
     pub(super) async fn declarations(&self) -> Result<Option<Declarations>, Error> {
-        let page = self
-            .scan
-            .first(Query::Get(DECLARATIONS.into(), None))
-            .await?;
-        let entry = page.and_then(|mut page| page.answer.entries.pop());
-
         let mut admission = Admission::default();
-        if let Some(value) = entry.and_then(|entry| entry.version?.value) {
+        if let Some(value) = self.scan.value(DECLARATIONS).await? {
             let added = admission.add(DECLARATIONS.as_bytes(), &value);
             added.or(Err(Error::Unreadable))?;
         }
@@ -123,12 +117,10 @@ impl<'a> Records<'a> {
     pub async fn current(&self) -> Result<Option<Adopted>, Error> {
         // The two entries are adjacent, so one page has both from the same state.
         let query = Query::List(Range::of(RULEBOOK), None).limited(2);
-        let Some(page) = self.scan.first(query).await? else {
-            return Ok(None);
-        };
+        let answer = self.scan.answer(query).await?;
 
         let version = |key: &str| {
-            let mut entries = page.answer.entries.iter();
+            let mut entries = answer.entries.iter();
             entries.find(|entry| entry.key == key)?.version.as_ref()
         };
         match (version(RULEBOOK), version(RULEBOOK_PARTIES)) {
@@ -208,7 +200,7 @@ impl<'a> Records<'a> {
         number: u64,
     ) -> Result<Proposed, Error> {
         let prefix = RulebookAnswer::prefix_for(&open.proposer);
-        let query = Query::List(Range::of(prefix), None).limited(LIMIT_MAX);
+        let query = Query::List(Range::of(prefix), None);
 
         let mut approved = BTreeSet::new();
         let mut rejected = BTreeSet::new();
@@ -259,11 +251,9 @@ impl<'a> Records<'a> {
     async fn standing(&self, declared: &SpaceTerms) -> Result<Standing, Error> {
         let prefix = &declared.prefix;
         let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
-        let page = self.scan.first(query).await?;
-
         let mut standing = Standing {
             transition: SpaceTransition::new(declared.clone(), None),
-            overlapping: page.and_then(|mut page| page.answer.spaces.pop()),
+            overlapping: self.scan.answer(query).await?.spaces.pop(),
         };
         let Some(space) = standing.overlapping.take_if(|space| space.prefix == prefix) else {
             return Ok(standing);
@@ -281,8 +271,8 @@ impl<'a> Records<'a> {
 
     /// Returns the terms of `space`, and whether its owners may weaken its rules without a vote.
     pub(super) async fn terms(&self, space: &Space) -> Result<(SpaceTerms, bool), Error> {
-        let page = self.scan.first(Query::Rules(space.prefix.clone(), None));
-        let rules = page.await?.and_then(|page| page.answer.rules);
+        let query = Query::Rules(space.prefix.clone(), None);
+        let rules = self.scan.answer(query).await?.rules;
         let confidential = if is_private(&space.prefix) {
             survey::containing(&self.scan, space.prefix.clone()).await?
         } else {
@@ -296,18 +286,10 @@ impl<'a> Records<'a> {
         Ok((terms, may_owners_weaken))
     }
 
-    /// Returns the prefix of the first closing that overlaps `prefix`.
-    pub(super) async fn closed_prefix(&self, prefix: &Bytes) -> Result<Option<Bytes>, Error> {
-        let query = Query::Closings(Range::of(prefix.clone())).limited(1);
-        let page = self.scan.first(query).await?;
-        let closing = page.and_then(|mut page| page.answer.closings.pop());
-        Ok(closing.map(|closing| closing.prefix))
-    }
-
     /// Returns whether no key under `prefix` has a version. Unlike the ledger, a client cannot tell
     /// whether keys have expired there, so the ledger can still ask for a vote.
     async fn is_unused(&self, prefix: &Bytes) -> Result<bool, Error> {
-        if self.closed_prefix(prefix).await?.is_some() {
+        if self.scan.closing(prefix).await?.is_some() {
             return Ok(false);
         }
 
@@ -353,11 +335,7 @@ impl<'a> Records<'a> {
     }
 
     async fn entries(&self, query: Query) -> Result<Vec<Entry>, Error> {
-        let mut entries = Vec::new();
-        self.scan
-            .each_page(query, |page| entries.extend(page.answer.entries.clone()))
-            .await?;
-        Ok(entries)
+        Ok(self.scan.all(query, |answer| &answer.entries).await?)
     }
 }
 

@@ -74,13 +74,13 @@ impl AcceptArgs {
             key: self.new_key,
         };
 
-        let accept = Accept::new(targets, &home, &signer, new, None)
-            .await
-            .explained()?;
+        let accept = Accept {
+            ledger: targets,
+            home: &home,
+            signer: &signer,
+        };
         let report = &mut |event: Event| repair::note(&event);
-        let done = consortium_procedures::run(accept, report)
-            .await
-            .explained()?;
+        let done = Box::pin(accept.run(new, None, report)).await.explained()?;
 
         let shown = |prefix: &Bytes| terminal::bytes(prefix);
         let accepted = Accepted {

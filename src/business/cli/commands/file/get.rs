@@ -16,7 +16,6 @@ use consortium_cli::shell::terminal;
 use consortium_client::entries::{Content, Unreadable};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_procedures::RunError;
 use consortium_records::Moment;
 
 use crate::commands::file::print;
@@ -80,9 +79,7 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
             .entries();
         pieces.include(height);
         let get = Get::of_document(document, height, pieces, transfer);
-        let found = consortium_procedures::run(get, &mut printer(common))
-            .await
-            .explained()?;
+        let found = Box::pin(get.run(&mut printer(common))).await.explained()?;
         return print(common, &found.document, found.height);
     }
 
@@ -106,13 +103,13 @@ pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> 
                     ReadSource::of_keys(common, &args.source, false, at.as_bytes()).await?;
                 get.read_pieces_from(pieces.entries());
             }
-            consortium_procedures::run(get, &mut printer(common)).await
+            Box::pin(get.run(&mut printer(common))).await
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     };
     let found = match result {
-        Err(RunError::Failed(error)) => return Err(explain(error, &reader, &key).await?),
-        result => result.explained()?,
+        Ok(found) => found,
+        Err(error) => return Err(explain(error, &reader, &key).await?),
     };
 
     if let Some(path) = &args.proof

@@ -4,11 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use consortium_business_procedures::documents::Error;
-use consortium_business_procedures::documents::put::{Outcome, Put, Request};
+use consortium_business_procedures::documents::put::{Outcome, Request, put};
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::target::Targets;
-use consortium_procedures::RunError;
 use consortium_records::Who;
 
 use crate::commands::file::print;
@@ -66,14 +65,13 @@ pub(super) async fn run(common: &Common, args: &PutArgs) -> Result<(), Failure> 
         writer
     };
     let writer = writer.with(args.rewrite);
-    let put = Put::new(&writer.entries, request);
-    let result = consortium_procedures::run(put, &mut printer(common)).await;
+    let result = Box::pin(put(&writer.entries, request, &mut printer(common))).await;
     let Outcome {
         document,
         operation,
         submitted,
     } = match result {
-        Err(RunError::Failed(Error::Entries(error))) => return Err(writer.failure(error)),
+        Err(Error::Entries(error)) => return Err(writer.failure(error)),
         result => result.explained()?,
     };
 
