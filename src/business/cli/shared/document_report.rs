@@ -82,107 +82,88 @@ impl Explain for Error {
     fn explain(self) -> Failure {
         // Keys and the names of fields can come from other parties.
         let what = terminal::line(&self.to_string());
+        let refused = |name, next| Failure::refused(name, &what, next);
+        let usage = |name, next| Failure::usage(name, &what, next);
+        let violation = |name, next| Failure::violation(name, &what, next);
+
         match self {
             Error::File { path, source } => Failure::file(&path, &source),
-            Error::NotRegular { .. } => {
-                Failure::usage(ErrorName::NotAFile, self, "name the file to create")
-            }
+            Error::NotRegular { .. } => usage(ErrorName::NotAFile, "name the file to create"),
             Error::Rights(error) => error.into(),
             Error::Store(error) => unusable(*error),
             Error::PieceExists { .. } => {
-                Failure::refused(ErrorName::DocumentChanged, self, "run the command again")
+                refused(ErrorName::DocumentChanged, "run the command again")
             }
-            Error::NotStored => Failure::refused(
+            Error::NotStored => refused(
                 ErrorName::DocumentNotStored,
-                self,
                 "get the file from its writer. To check it, save a proof with `file get KEY \
                  --proof PROOF`, and pass both to `verify --proof PROOF --file FILE`",
             ),
-            Error::Damaged { .. } => Failure::violation(
+            Error::Damaged { .. } => violation(
                 ErrorName::DocumentDamaged,
-                self,
                 "check --store, or ask the document's writer for the file",
             ),
-            Error::InvalidKey { .. } => Failure::usage(
-                ErrorName::InvalidKey,
-                self,
-                "a key must have 1 to 1024 bytes",
-            ),
-            Error::InvalidProposal { .. } => {
-                Failure::usage(ErrorName::InvalidOperation, self, PROPOSAL_LIMITS)
+            Error::InvalidKey { .. } => {
+                usage(ErrorName::InvalidKey, "a key must have 1 to 1024 bytes")
             }
+            Error::InvalidProposal { .. } => usage(ErrorName::InvalidOperation, PROPOSAL_LIMITS),
             Error::Entries(error) => entry_advice::of_entries(error, None, None),
             Error::Unreadable(entry) if entry.content == Content::Closed => {
-                Failure::refused(ErrorName::Closed, what, NAME_ARCHIVE)
+                refused(ErrorName::Closed, NAME_ARCHIVE)
             }
             Error::Absent | Error::Unreadable(_) | Error::NotDocument => {
-                Failure::refused(ErrorName::NoDocument, self, "")
+                refused(ErrorName::NoDocument, "")
             }
-            Error::Replaced => {
-                Failure::refused(ErrorName::DocumentChanged, self, "repeat the command")
-            }
-            Error::NoneProposed => Failure::refused(
+            Error::Replaced => refused(ErrorName::DocumentChanged, "repeat the command"),
+            Error::NoneProposed => refused(
                 ErrorName::NoDocument,
-                self,
                 "see its terms with 'agreement show', and name a reader with --as or --key",
             ),
-            Error::SeveralProposed { .. } => Failure::usage(
+            Error::SeveralProposed { .. } => usage(
                 ErrorName::Ambiguous,
-                self,
                 "save each with `consortium file get KEY --agreement ID`, and accept without \
                  --save. Choose among the documents of one key with --field",
             ),
-            Error::NotProposed { .. } => Failure::violation(
+            Error::NotProposed { .. } => violation(
                 ErrorName::DocumentNotProposed,
-                self,
                 "ask the proposer for the right file",
             ),
             Error::Lookalike | Error::Misplaced { .. } => {
-                Failure::refused(ErrorName::InvalidDocument, what, "ask for a new agreement")
+                refused(ErrorName::InvalidDocument, "ask for a new agreement")
             }
             Error::Stream(source) => source.into(),
-            Error::TooLarge => Failure::usage(
+            Error::TooLarge => usage(
                 ErrorName::TooLarge,
-                what,
                 "upload it to a shared bucket with --store URL",
             ),
-            Error::NoCompanion { .. } => Failure::refused(
+            Error::NoCompanion { .. } => refused(
                 ErrorName::NeedsStore,
-                what,
                 "add --store URL, or let a member instead of a bare key own the space",
             ),
-            Error::NotForgettable { .. } => Failure::refused(
+            Error::NotForgettable { .. } => refused(
                 ErrorName::NotForgettable,
-                what,
                 "see what is missing with `consortium rulebook plan FILE`, and propose it again",
             ),
-            Error::Rejected { code, .. } if code == Code::Denied as u16 => Failure::refused(
+            Error::Rejected { code, .. } if code == Code::Denied as u16 => refused(
                 ErrorName::Denied,
-                what,
                 "a writer of the record's space can upload, and its owner can erase",
             ),
-            Error::Rejected { code, .. } if code == LimitRefusal::Limited.code() => {
-                Failure::refused(
-                    ErrorName::Limited,
-                    what,
-                    "add OWNER/_documents/SPACE/ to the key's --writes with `consortium client \
+            Error::Rejected { code, .. } if code == LimitRefusal::Limited.code() => refused(
+                ErrorName::Limited,
+                "add OWNER/_documents/SPACE/ to the key's --writes with `consortium client \
                      allow`",
-                )
-            }
-            Error::Rejected { code, .. } if code == kv::Code::Full as u16 => Failure::refused(
+            ),
+            Error::Rejected { code, .. } if code == kv::Code::Full as u16 => refused(
                 ErrorName::Full,
-                what,
                 "see what uses the room with `consortium quota`, or add --store URL",
             ),
-            Error::Rejected { code, .. } if code == Code::Fixed as u16 => Failure::refused(
+            Error::Rejected { code, .. } if code == Code::Fixed as u16 => refused(
                 ErrorName::of_result(code),
-                what,
                 "a stored document cannot be replaced. To let the owner erase documents, adopt a \
                  rulebook that declares all those of the space with `erasable = true`",
             ),
-            Error::Rejected { code, .. } => Failure::refused(
+            Error::Rejected { code, .. } => refused(
                 ErrorName::of_result(code),
-                what,
                 "look at the space OWNER/_documents/SPACE/ with `consortium space show`",
             ),
             Error::Abandoned { at, source } => {
@@ -194,40 +175,31 @@ impl Explain for Error {
                 );
                 failure
             }
-            Error::NeedsStore => Failure::usage(ErrorName::NeedsStore, what, "add --store URL"),
-            Error::NotAtMembers => Failure::refused(
+            Error::NeedsStore => usage(ErrorName::NeedsStore, "add --store URL"),
+            Error::NotAtMembers => refused(
                 ErrorName::DocumentNotAtMembers,
-                what,
                 "if it is in a store, delete the directory that `file get` prints as id",
             ),
             Error::NoPiece { content, .. } => match content {
-                Content::Forgotten => Failure::refused(
+                Content::Forgotten => refused(
                     ErrorName::Forgotten,
-                    what,
                     "it was erased, so ask a party that has saved the file",
                 ),
-                Content::Closed => Failure::refused(ErrorName::Closed, what, NAME_ARCHIVE),
-                Content::Absent => Failure::violation(
+                Content::Closed => refused(ErrorName::Closed, NAME_ARCHIVE),
+                Content::Absent => violation(
                     ErrorName::DocumentDamaged,
-                    what,
                     "ask the document's writer for the file",
                 ),
-                Content::Value(_) | Content::Unreadable(_) | Content::Withheld | _ => {
-                    Failure::refused(
-                        ErrorName::ValueUnavailable,
-                        what,
-                        "try more members or a newer archive, or ask its writer for the file",
-                    )
-                }
+                Content::Value(_) | Content::Unreadable(_) | Content::Withheld | _ => refused(
+                    ErrorName::ValueUnavailable,
+                    "try more members or a newer archive, or ask its writer for the file",
+                ),
             },
-            Error::Flawed(_) => Failure::violation(
+            Error::Flawed(_) => violation(
                 ErrorName::DocumentDamaged,
-                what,
                 "ask the document's writer for the file",
             ),
-            Error::SeveralFields { .. } => {
-                Failure::usage(ErrorName::Ambiguous, what, "choose one with --field")
-            }
+            Error::SeveralFields { .. } => usage(ErrorName::Ambiguous, "choose one with --field"),
             Error::HiddenField {
                 reason: Hidden::Forgotten,
                 field,
@@ -236,46 +208,36 @@ impl Explain for Error {
                 format!("the field {field} was forgotten"),
                 "ask a party that has saved the file",
             ),
-            Error::ErasedFields { .. } => Failure::refused(
-                ErrorName::Forgotten,
-                what,
-                "ask a party that has saved the file",
-            ),
-            Error::HiddenField { .. } | Error::NoVisibleDocument => Failure::refused(
+            Error::ErasedFields { .. } => {
+                refused(ErrorName::Forgotten, "ask a party that has saved the file")
+            }
+            Error::HiddenField { .. } | Error::NoVisibleDocument => refused(
                 ErrorName::FieldHidden,
-                what,
                 "name a reader of a party with --as MEMBER or --key NAME. `consortium get KEY` \
                  says why a field is hidden",
             ),
-            Error::PrivateProof { .. } => Failure::usage(
+            Error::PrivateProof { .. } => usage(
                 ErrorName::NeedsDisclosure,
-                what,
                 "create the proof with `consortium disclose KEY --fields FIELD --proof FILE`, \
                  which also shows the other fields that have the same readers",
             ),
-            Error::WholeValueProof => Failure::usage(
+            Error::WholeValueProof => usage(
                 ErrorName::NeedsDisclosure,
-                what,
                 "to disclose all its fields, create the proof with `consortium disclose KEY \
                  --proof FILE`",
             ),
-            Error::CannotAttach { .. } => Failure::usage(
+            Error::CannotAttach { .. } => usage(
                 ErrorName::CannotAttach,
-                what,
                 "use --attach FIELD=FILE with put, cas or set, and see the fields with `consortium \
                  rulebook show`",
             ),
-            Error::InvalidWrite { .. } => {
-                Failure::usage(ErrorName::InvalidOperation, what, "split the operation")
-            }
-            Error::NotPieces { .. } => Failure::usage(
+            Error::InvalidWrite { .. } => usage(ErrorName::InvalidOperation, "split the operation"),
+            Error::NotPieces { .. } => usage(
                 ErrorName::InvalidValue,
-                what,
                 "give the `at` that `file get` prints, which ends with the id and a slash",
             ),
-            Error::Shared => Failure::refused(
+            Error::Shared => refused(
                 ErrorName::PiecesShared,
-                what,
                 "leave the pieces, because the record's writer may have copied another record's \
                  document",
             ),

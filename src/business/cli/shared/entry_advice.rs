@@ -33,6 +33,8 @@ pub(crate) const UNEXPECTED: &str = "read the record again. --if NAME=TEXT match
 )]
 pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option<&str>) -> Failure {
     let what = terminal::line(&error.to_string());
+    let refused = |name, next| Failure::refused(name, &what, next);
+
     match error {
         Error::Client(error) => error.into(),
         Error::Neighbours(error) => error.into(),
@@ -40,16 +42,15 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
         Error::Confidential(error) => explain(error, signer),
         Error::Archive(error) => match error.downcast::<ArchiveQueryError>() {
             Ok(error) => error.explain(),
-            Err(_) => Failure::refused(ErrorName::ArchiveUnavailable, what, ""),
+            Err(_) => refused(ErrorName::ArchiveUnavailable, ""),
         },
         Error::NoBook => BookError::Absent.explain(),
-        Error::NothingToErase { .. } => Failure::refused(
+        Error::NothingToErase { .. } => refused(
             ErrorName::NothingToErase,
-            what,
             "check the spelling of the key. A value can be erased only if its field was erasable \
              when it was written",
         ),
-        Error::Erased { .. } => Failure::refused(ErrorName::FieldErased, what, REWRITE_ERASED),
+        Error::Erased { .. } => refused(ErrorName::FieldErased, REWRITE_ERASED),
         Error::Rejected { code, .. } if code == LimitRefusal::Limited.code() => Failure::refused(
             ErrorName::Limited,
             what,
@@ -71,16 +72,14 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             what,
             format!("nothing was sent; {UNEXPECTED}"),
         ),
-        Error::Fields { .. } => Failure::refused(
+        Error::Fields { .. } => refused(
             ErrorName::CannotSetFields,
-            what,
             "nothing was sent; read the record again",
         ),
         Error::Record {
             is_unchecked: true, ..
-        } => Failure::refused(
+        } => refused(
             ErrorName::RecordUnchecked,
-            what,
             "if only another company can read the value, ask it to make the write, or use \
              `consortium agreement propose --with COMPANY`. If the value is closed, have a member \
              run `consortium archive`. If it has not arrived yet, try again. If it was erased, \
@@ -123,14 +122,12 @@ pub(crate) fn of_entries(error: Error, targets: Option<&Targets>, signer: Option
             what,
             "correct that, and repeat the command",
         ),
-        Error::Rejected { code, .. } => Failure::refused(ErrorName::of_result(code), what, ""),
-        Error::Read(AskError::Problem(problem)) => {
-            Failure::refused(ErrorName::of_problem(&problem), what, "")
-        }
-        Error::Read(_) => Failure::refused(ErrorName::Unreachable, what, ""),
-        Error::NoValue { .. } => Failure::refused(ErrorName::ValueUnavailable, what, ""),
-        Error::Json { .. } => Failure::refused(ErrorName::InvalidRecord, what, ""),
-        _ => Failure::refused(ErrorName::Unsupported, what, ""),
+        Error::Rejected { code, .. } => refused(ErrorName::of_result(code), ""),
+        Error::Read(AskError::Problem(problem)) => refused(ErrorName::of_problem(&problem), ""),
+        Error::Read(_) => refused(ErrorName::Unreachable, ""),
+        Error::NoValue { .. } => refused(ErrorName::ValueUnavailable, ""),
+        Error::Json { .. } => refused(ErrorName::InvalidRecord, ""),
+        _ => refused(ErrorName::Unsupported, ""),
     }
 }
 

@@ -20,7 +20,7 @@ use consortium_rulebook::Rulebook;
 use consortium_sheets::{Fields, HEADINGS, Locale, RECORD_HEADINGS};
 use serde_json::{Map, Value};
 
-use crate::shared::page_tables;
+use crate::shared::page_tables::{self, remembered, stored};
 use crate::shared::private_fields::{Remarks, answer_json};
 use crate::shared::reads::gaps::{Gap, Gaps};
 use crate::shared::reads::source::ReadSource;
@@ -145,10 +145,8 @@ impl Listing {
                 sheet.write(rows)?;
 
                 if sheet.has_truncated() {
-                    let longest = answer.entries.iter().max_by_key(|entry| {
-                        let version = entry.version.as_ref();
-                        version.and_then(|version| Some(version.value.as_ref()?.len()))
-                    });
+                    let entries = answer.entries.iter();
+                    let longest = entries.max_by_key(|entry| stored(entry).map(Bytes::len));
                     if let Some(entry) = longest {
                         self.gaps.add(&entry.key, Gap::Truncated);
                     }
@@ -262,11 +260,8 @@ pub(crate) fn is_in_breach(remarks: &Remarks) -> bool {
 /// Returns why the value of `entry` does not fit its fields, if the members could not check that.
 fn mismatch_of(entry: &Entry, rulebook: Option<&Rulebook>) -> Option<String> {
     let space = rulebook?.space_of(&entry.key)?;
-    let version = entry.version.as_ref()?;
-    let value = version.value.as_deref()?;
-
-    let is_readable =
-        !version.is_forgotten && StoredForm::of(&entry.key, value) == StoredForm::Plain;
+    let value = remembered(entry)?;
+    let is_readable = StoredForm::of(&entry.key, value) == StoredForm::Plain;
     if space.is_enforced() || space.fields.is_empty() || !is_readable {
         return None;
     }
@@ -327,9 +322,7 @@ fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
     } else {
         entry.state()
     };
-    let value = version
-        .filter(|version| !version.is_forgotten && !is_encrypted)
-        .and_then(|version| version.value.as_deref());
+    let value = remembered(entry).filter(|_| !is_encrypted);
 
     vec![
         entry.key.to_vec(),
@@ -339,6 +332,6 @@ fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
         cell(|version| version.signer.clone().unwrap_or_default()),
         cell(|version| version.client.to_string()),
         state.into(),
-        value.unwrap_or_default().to_vec(),
+        value.map_or_default(|value| value.to_vec()),
     ]
 }

@@ -1,5 +1,6 @@
 //! Formats the results of `records` queries as tables.
 
+use bytes::Bytes;
 use consortium_blocks::time;
 use consortium_cli::shell::output::{short, table};
 use consortium_cli::shell::terminal::{self, bytes as text};
@@ -166,22 +167,25 @@ fn signer(version: &Version) -> String {
 
 /// Returns whether `entry` has a confidential value that has not been decrypted.
 pub(crate) fn is_encrypted(entry: &Entry) -> bool {
-    let value = entry
-        .version
-        .as_ref()
-        .and_then(|version| version.value.as_ref());
-    value.is_some_and(|value| StoredForm::of(&entry.key, value) == StoredForm::Envelope)
+    stored(entry).is_some_and(|value| StoredForm::of(&entry.key, value) == StoredForm::Envelope)
+}
+
+/// Returns the value of `entry`, or the digest that is left of it if it has been forgotten.
+pub(crate) fn stored(entry: &Entry) -> Option<&Bytes> {
+    entry.version.as_ref()?.value.as_ref()
+}
+
+/// Returns the value of `entry`, unless it has been forgotten.
+pub(crate) fn remembered(entry: &Entry) -> Option<&Bytes> {
+    let version = entry.version.as_ref()?;
+    version.value.as_ref().filter(|_| !version.is_forgotten)
 }
 
 fn value(entry: Option<&Entry>) -> String {
     let Some(entry) = entry else {
         return "(absent)".into();
     };
-    let version = entry
-        .version
-        .as_ref()
-        .filter(|version| !version.is_forgotten);
-    let Some(value) = version.and_then(|version| version.value.as_ref()) else {
+    let Some(value) = remembered(entry) else {
         return format!("({})", entry.state().replace('_', " "));
     };
     if is_encrypted(entry) {

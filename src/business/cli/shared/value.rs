@@ -33,6 +33,7 @@ use crate::shared::entry_reader::{EntryReader, ReadAs};
 use crate::shared::explain::Explained;
 use crate::shared::figures::TotalsOptions;
 use crate::shared::listing::Listing;
+use crate::shared::page_tables::stored;
 use crate::shared::private_fields::{NOT_OPENED, Remarks};
 use crate::shared::reads::gaps::Gap;
 use crate::shared::reads::source::ReadSource;
@@ -357,7 +358,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     }
 
     let entry = page.answer.entries.first();
-    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
+    let value = entry.and_then(stored);
     if output.is_json() {
         let mut listing = Listing::new(output, Locale::COMMAS, page, &source);
         listing.add(&page.query, &page.answer, &reader.remarks(&pages))?;
@@ -418,7 +419,7 @@ async fn get_private(
     }
 
     let entry = page.answer.entries.first();
-    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
+    let value = entry.and_then(stored).map(Bytes::as_ref);
     let printed = Printed::certified(key, value, page.header());
     Ok(Some((printed, source.chance().await)))
 }

@@ -143,7 +143,6 @@ struct TokenArgs {
 pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
     let dir = &args.desk_dir;
     let output = Output::new(common);
-    let failed = |error| failure(dir, error);
 
     match &args.command {
         DeskCommand::Setup(setup) => on_runtime(setup.run(common)),
@@ -152,7 +151,7 @@ pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
         DeskCommand::Token(TokenCommand::Add(token)) => add_token(output, dir, token),
         DeskCommand::Token(TokenCommand::List) => list_tokens(output, dir),
         DeskCommand::Token(TokenCommand::Remove { program }) => {
-            let count = open(dir)?.1.remove_tokens(program).map_err(failed)?;
+            let count = open(dir)?.1.remove_tokens(program).map_err(failure(dir))?;
             if count == 0 {
                 let what = terminal::line(&format!("no token has the name or id '{program}'"));
                 return Err(Failure::refused(
@@ -164,7 +163,7 @@ pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
             output.document(&json!({"removed": count}), |_| format!("removed {count}"))
         }
         DeskCommand::SignOut { person } => {
-            let count = open(dir)?.1.sign_out(person).map_err(failed)?;
+            let count = open(dir)?.1.sign_out(person).map_err(failure(dir))?;
             if count == 0 {
                 let what = terminal::line(&format!("the desk knows no person '{person}'"));
                 return Err(Failure::refused(
@@ -178,7 +177,7 @@ pub(crate) fn run(common: &Common, args: &DeskArgs) -> Result<(), Failure> {
             })
         }
         DeskCommand::People => {
-            let people = open(dir)?.1.people().map_err(failed)?;
+            let people = open(dir)?.1.people().map_err(failure(dir))?;
             let shown = people.iter();
             let shown = shown.map(|(person, name)| json!({"person": person, "name": name}));
             output.document(&json!({"people": Vec::from_iter(shown)}), |_| {
@@ -229,7 +228,7 @@ async fn try_to_bind(common: &Common, dir: &Path, key: &SecretKey) -> Result<Ser
     let keystore = packaged::keystore()?;
     let targets = Targets::find(common)?;
 
-    if Config::create_if_missing(dir).map_err(|error| failure(dir, error))? {
+    if Config::create_if_missing(dir).map_err(failure(dir))? {
         let path = dir.join(CONFIG_FILE);
         say(format!(
             "note: created {}, with four groups",
@@ -264,7 +263,7 @@ fn print_link(output: Output, dir: &Path, args: &LinkArgs) -> Result<(), Failure
         &args.group,
         lifetime,
     );
-    let link = link.map_err(|error| failure(dir, error))?;
+    let link = link.map_err(failure(dir))?;
     output.document(&json!({"link": link}), |_| link.clone())
 }
 
@@ -283,20 +282,18 @@ fn add_token(output: Output, dir: &Path, args: &TokenArgs) -> Result<(), Failure
 
     // An unknown space gets only a warning, because a later rulebook may add it.
     let (_, files) = open(dir)?;
-    let unknown = files.unknown_spaces(&token);
-    for space in unknown.map_err(|error| failure(dir, error))? {
+    for space in files.unknown_spaces(&token).map_err(failure(dir))? {
         say(terminal::line(&format!(
             "warning: the desk knows no space '{space}' yet, so check its spelling"
         )));
     }
 
-    let secret = files.add_token(&token);
-    let secret = secret.map_err(|error| failure(dir, error))?;
+    let secret = files.add_token(&token).map_err(failure(dir))?;
     output.document(&json!({"token": secret}), |_| secret.clone())
 }
 
 fn list_tokens(output: Output, dir: &Path) -> Result<(), Failure> {
-    let tokens = open(dir)?.1.tokens().map_err(|error| failure(dir, error))?;
+    let tokens = open(dir)?.1.tokens().map_err(failure(dir))?;
     let mut rows = Vec::new();
     let mut shown = Vec::new();
     for (id, token) in tokens {
@@ -325,13 +322,15 @@ fn list_tokens(output: Output, dir: &Path) -> Result<(), Failure> {
 /// Opens the files of an existing desk, so that a mistyped directory is an error.
 fn open(dir: &Path) -> Result<(Config, Files), Failure> {
     let config = read_config(dir)?;
-    let files = Files::open(dir).map_err(|error| failure(dir, error))?;
+    let files = Files::open(dir).map_err(failure(dir))?;
     Ok((config, files))
 }
 
-fn failure(dir: &Path, error: io::Error) -> Failure {
-    if error.kind() == io::ErrorKind::InvalidInput {
-        return Failure::usage(ErrorName::InvalidArguments, error, "correct that argument");
+fn failure(dir: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| {
+        if error.kind() == io::ErrorKind::InvalidInput {
+            return Failure::usage(ErrorName::InvalidArguments, error, "correct that argument");
+        }
+        Failure::file(dir, &error)
     }
-    Failure::file(dir, &error)
 }

@@ -20,7 +20,6 @@ use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::output::{Output, say};
-use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::values::key_of;
 use consortium_cli::shell::{lists, terminal};
 use consortium_client::Client;
@@ -284,8 +283,8 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 keep_seconds: terms.keep_for,
             };
 
-            let preview = Preview { dry_run: *dry_run };
-            if *dry_run && terms.rules.is_none() && (!*vote || readers.is_given()) {
+            let vote = vote.then_some(Preview { dry_run: *dry_run });
+            if *dry_run && terms.rules.is_none() && (vote.is_none() || readers.is_given()) {
                 let what = "--dry-run needs --rules or --vote, and cannot try a change of readers";
                 return Err(Failure::usage(
                     ErrorName::ConflictingOptions,
@@ -312,11 +311,15 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 let Some(operation) = prepare_rules(common, &prefix, path, *dry_run).await? else {
                     return Ok(());
                 };
-                return if *vote {
-                    propose(common, prefix, operation, &terms.signing, preview).await
-                } else {
-                    submit(common, prefix, &operation, &terms.signing, Some(path)).await
-                };
+                return submit(
+                    common,
+                    &prefix,
+                    &operation,
+                    &terms.signing,
+                    vote,
+                    Some(path),
+                )
+                .await;
             }
 
             if readers.is_given() {
@@ -346,10 +349,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             }
 
             let operation = Operation::ChangeSpace(prefix.clone(), change);
-            if *vote {
-                return propose(common, prefix, operation, &terms.signing, preview).await;
-            }
-            submit(common, prefix, &operation, &terms.signing, None).await
+            submit(common, &prefix, &operation, &terms.signing, vote, None).await
         }
         SpaceCommand::Remove {
             prefix,
@@ -371,12 +371,8 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 Operation::RemoveSpace
             };
             let operation = remove(prefix.clone());
-            if !*vote {
-                return submit(common, prefix, &operation, signing, None).await;
-            }
-
-            let preview = Preview { dry_run: *dry_run };
-            propose(common, prefix, operation, signing, preview).await?;
+            let vote = vote.then_some(Preview { dry_run: *dry_run });
+            submit(common, &prefix, &operation, signing, vote, None).await?;
             if *entries && !*dry_run {
                 quota::note_finish();
             }
@@ -419,7 +415,7 @@ async fn create(
     } else {
         Operation::CreateSpace(new.prefix, new.rules)
     };
-    submit(common, prefix, &operation, signing, None).await
+    submit(common, &prefix, &operation, signing, None, None).await
 }
 
 /// Removes strangers' entries under the prefix of `new`, and then creates that space.
@@ -429,7 +425,7 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
     let prefix = new.prefix;
     let Some(rule_set) = new.rule_set else {
         let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
-        return submit(common, prefix, &claim, signing, None).await;
+        return submit(common, &prefix, &claim, signing, None, None).await;
     };
 
     let claim = Operation::ClaimSpace(prefix.clone(), new.rules.clone());
@@ -450,12 +446,7 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
     execute(&reader, &client, &prefix, &claim, None).await?;
 
     let finish = async {
-        let earlier = reader.first(Query::Rules(prefix.clone(), None)).await?;
-        let set_rules = Operation::SetRules {
-            prefix: prefix.clone(),
-            replaces: earlier.answer.rules.map_or(0, |set| set.number),
-            rule_set,
-        };
+        let set_rules = set_rules(&reader, &prefix, rule_set).await?;
         execute(&reader, &client, &prefix, &set_rules, None).await?;
         let open = Operation::ChangeSpace(prefix.clone(), opening);
         execute(&reader, &client, &prefix, &open, None).await
@@ -481,21 +472,18 @@ async fn prepare_rules(
     let rules = file::rules(path)?;
     let reader = Reader::find(common, false).await?;
     let spaces = reader.spaces(prefix).await?;
-    let source = ReadSource::Members(Box::new(reader));
     let space = spaces.iter().find(|space| space.prefix == prefix);
     let space = space.ok_or_else(no_space)?;
 
+    let operation = set_rules(&reader, prefix, rules.to_bytes().into()).await?;
+    let targets = reader.targets.clone();
+
+    let source = ReadSource::Members(Box::new(reader));
     space_rules::warn(&source, &rules, space_rules::access(space), None).await?;
-    let targets = Targets::find(common)?;
     let report = frozen::warn(&targets, &rules, space, is_dry_run).await;
 
     if !is_dry_run {
-        let current = source.first(Query::Rules(prefix.clone(), None)).await?;
-        return Ok(Some(Operation::SetRules {
-            prefix: prefix.clone(),
-            replaces: current.answer.rules.map_or(0, |set| set.number),
-            rule_set: rules.to_bytes().into(),
-        }));
+        return Ok(Some(operation));
     }
 
     let tried = report.tried;
@@ -557,29 +545,6 @@ fn no_space() -> Failure {
     Failure::refused(ErrorName::NoSpace, "no space has this prefix", next)
 }
 
-/// Asks the members to vote on an operation on the space (registered key prefix) at `prefix`.
-async fn propose(
-    common: &Common,
-    prefix: Bytes,
-    operation: Operation,
-    signing: &Signing,
-    preview: Preview,
-) -> Result<(), Failure> {
-    let encoded = bytes_of(&operation)?;
-
-    // Validate the prefix before opening the ballot. The operation executes only with the last
-    // vote, so without this check only the last voter would see the error.
-    let reader = Reader::find(common, false).await?;
-    let found = reader.spaces(&prefix).await?;
-    if found.iter().all(|space| space.prefix != prefix) {
-        return Err(no_space());
-    }
-
-    check_names(&reader, &operation).await?;
-    warn_of_removal(&operation, &found);
-    move_application(&signing.of_member(common)?, encoded, preview).await
-}
-
 /// Prints a warning if `operation` removes one of `spaces` that is forgettable.
 fn warn_of_removal(operation: &Operation, spaces: &[Space]) {
     let (Operation::RemoveSpace(prefix) | Operation::ClearSpace(prefix)) = operation else {
@@ -609,22 +574,30 @@ fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
 
 /// Submits an operation on the space (registered key prefix) at `prefix`, and prints the space's
 /// resulting settings. If the operation replaces rules, `rule_file` is where they came from.
+/// With a `vote`, it opens a ballot on the operation instead.
 async fn submit(
     common: &Common,
-    prefix: Bytes,
+    prefix: &Bytes,
     operation: &Operation,
     signing: &Signing,
+    vote: Option<Preview>,
     rule_file: Option<&Path>,
 ) -> Result<(), Failure> {
-    // A wrong operation is reported before any request.
-    bytes_of(operation)?;
+    let encoded = bytes_of(operation)?;
     let reader = Reader::find(common, false).await?;
 
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
     // error if the ledger does not run the `records` application.
-    let before = reader.spaces(&prefix).await?;
+    let before = reader.spaces(prefix).await?;
+    // A ballot executes only with its last vote, so only the last voter would see this error.
+    if vote.is_some() && before.iter().all(|space| space.prefix != prefix) {
+        return Err(no_space());
+    }
     check_names(&reader, operation).await?;
     warn_of_removal(operation, &before);
+    if let Some(preview) = vote {
+        return move_application(&signing.of_member(common)?, encoded, preview).await;
+    }
 
     let owner = before
         .first()
@@ -634,7 +607,7 @@ async fn submit(
         .records_client(signing.or_member(common, owner)?)
         .await?;
 
-    let after = execute(&reader, &client, &prefix, operation, rule_file).await?;
+    let after = execute(&reader, &client, prefix, operation, rule_file).await?;
     print(common, &after)
 }
 
@@ -701,14 +674,18 @@ async fn execute(
 /// The ledger itself would not catch the mistake in time. It accepts client names that are not
 /// registered yet. It rejects an unknown member only when the operation executes, which for a
 /// ballot is after the last vote.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other operations name nobody"
+)]
 async fn check_names(reader: &Reader, operation: &Operation) -> Result<(), Failure> {
-    let named = match Operation::from_bytes(&bytes_of(operation)?) {
-        Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => rules.writers,
-        Ok(Operation::CreateSpaceWith(new)) => new.rules.writers,
-        Ok(Operation::ChangeSpace(_, change)) => {
+    let named = match operation.clone() {
+        Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules) => rules.writers,
+        Operation::CreateSpaceWith(new) => new.rules.writers,
+        Operation::ChangeSpace(_, change) => {
             change.add_writers.into_iter().chain(change.owner).collect()
         }
-        Ok(_) | Err(_) => return Ok(()),
+        _ => return Ok(()),
     };
 
     for who in named.iter().filter(|who| matches!(who, Who::Key(_))) {
@@ -726,4 +703,14 @@ async fn check_names(reader: &Reader, operation: &Operation) -> Result<(), Failu
     let names = Vec::from_iter(names.split_terminator(',').map(str::to_owned));
     signers::note_unknown_signers(&reader.targets, &names).await;
     Ok(())
+}
+
+/// Returns the operation that replaces the present rules of the space at `prefix`.
+async fn set_rules(reader: &Reader, prefix: &Bytes, rule_set: Bytes) -> Result<Operation, Failure> {
+    let current = reader.first(Query::Rules(prefix.clone(), None)).await?;
+    Ok(Operation::SetRules {
+        prefix: prefix.clone(),
+        replaces: current.answer.rules.map_or(0, |set| set.number),
+        rule_set,
+    })
 }

@@ -6,14 +6,15 @@ use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
+use consortium_client::Page;
 use consortium_client::confidential::{Keyring, PRIVATE};
-use consortium_client::{Page, TrustRoot};
 use consortium_records::{Moment, Query, Range, Version};
 use consortium_tables::{LargeRow, Place, Schema, audience_of, schema_name, split_owner};
 
 use crate::commands::tables::large_row::{self, Joined};
 use crate::shared::entry_reader::ReadAs;
 use crate::shared::explain::{Explain, Explained};
+use crate::shared::reads::reader::Reader;
 
 /// A table of an audience that the reader can decrypt.
 pub(super) struct AudienceTable {
@@ -26,19 +27,11 @@ pub(super) struct AudienceTable {
 
 /// Returns the prefixes of the spaces under `prefix`, or `None` if they cannot be read, for example
 /// because a token does not allow it.
-pub(super) async fn spaces(
-    targets: &Targets,
-    rules: &TrustRoot,
-    prefix: &str,
-) -> Option<Vec<Bytes>> {
+pub(super) async fn spaces(reader: &Reader, prefix: &str) -> Option<Vec<Bytes>> {
     let mut found = Vec::new();
     let mut next = Some(Query::Spaces(Range::of(prefix.to_owned())));
     while let Some(query) = next {
-        let page = targets
-            .records_asks()
-            .query(query.clone(), rules)
-            .await
-            .ok()?;
+        let page = reader.query(query.clone()).await.ok()?;
         next = query.after(&page.answer);
         found.extend(page.answer.spaces.into_iter().map(|space| space.prefix));
     }
@@ -46,8 +39,8 @@ pub(super) async fn spaces(
 }
 
 /// Returns all audiences as `MEMBER/AUDIENCE`, or `None` if they cannot be read.
-pub(super) async fn audiences(targets: &Targets, rules: &TrustRoot) -> Option<Vec<String>> {
-    let spaces = spaces(targets, rules, PRIVATE).await?;
+pub(super) async fn audiences(reader: &Reader) -> Option<Vec<String>> {
+    let spaces = spaces(reader, PRIVATE).await?;
     Some(
         spaces
             .iter()

@@ -15,7 +15,6 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
-use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shared::neighbours::NeighboursOption;
 use consortium_cli::shared::reads::proved;
 use consortium_cli::shell::failure::{ErrorName, Failure};
@@ -23,8 +22,7 @@ use consortium_cli::shell::next_step::{next, on_ledger};
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::packaged;
-use consortium_cli::shell::target::Targets;
-use consortium_client::{Page, TrustRoot};
+use consortium_client::Page;
 use consortium_procedures::ledger::Progress;
 use consortium_records::{LIMIT_MAX, Moment, Query, Range, TABLES};
 use consortium_tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
@@ -34,6 +32,8 @@ use crate::commands::tables::audience_row::{AudienceTable, audiences, spaces};
 use crate::commands::tables::large_row;
 use crate::shared::entry_advice::of_entries;
 use crate::shared::entry_reader::ReadAs;
+use crate::shared::page_tables;
+use crate::shared::reads::reader::Reader;
 use crate::shared::value::{self, GetArgs, Lookup};
 use crate::shared::verification::attachment;
 
@@ -58,10 +58,9 @@ pub(crate) struct RowArgs {
 }
 
 /// Reads keys with proofs, at the moment that the arguments name.
-struct Reader<'a> {
+struct RowReader<'a> {
     args: &'a RowArgs,
-    targets: Targets,
-    rules: TrustRoot,
+    members: Reader,
     progress: Progress,
 }
 
@@ -75,15 +74,14 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
     };
     let (mut owner, mut table) = args.table.rsplit_once('.').ok_or_else(unnamed)?;
 
-    let targets = Targets::find(common)?;
-    let reader = Reader {
+    let members = Reader::find(common, true).await?;
+    let reader = RowReader {
         args,
-        rules: targets.trust()?.clone(),
-        progress: Progress::ask(&targets).await?,
-        targets,
+        progress: Progress::ask(&members.targets).await?,
+        members,
     };
 
-    let audiences = audiences(&reader.targets, &reader.rules).await;
+    let audiences = audiences(&reader.members).await;
     let may_be_secret = audiences.as_ref().is_none_or(|all| !all.is_empty());
     let mut schema = None;
     // The names of both the member and the table can contain dots.
@@ -106,7 +104,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
 
     let row_key = join_key(args.key.iter().map(String::as_str));
     if schema.is_none() && (may_be_secret || split_owner(owner).is_some()) {
-        let targets = &reader.targets;
+        let targets = &reader.members.targets;
         let audiences = &audiences.unwrap_or_default();
         let found = AudienceTable::find(
             common,
@@ -191,16 +189,10 @@ fn print(common: &Common, key: &str, row: &str, page: &Page) -> Result<(), Failu
 }
 
 fn value(page: &Page) -> Option<&Bytes> {
-    page.answer
-        .entries
-        .first()?
-        .version
-        .as_ref()?
-        .value
-        .as_ref()
+    page_tables::stored(page.answer.entries.first()?)
 }
 
-impl Reader<'_> {
+impl RowReader<'_> {
     async fn get(&self, key: String) -> Result<Page, Failure> {
         self.read(&Query::Get(key.into(), self.args.at)).await
     }
@@ -213,10 +205,9 @@ impl Reader<'_> {
                 "check the name of the table and the values of its key",
             )
         })?;
-        let members = self.targets.records_asks();
-        let read = || members.query(query.clone(), &self.rules);
+        let read = || self.members.query(query.clone());
         let page = self.progress.read(read).await;
-        page.map_err(|error| proved::failure(&self.targets, &error))
+        page.map_err(|error| proved::failure(&self.members.targets, &error))
     }
 
     /// Returns whether `member` shares `table` with all members, without sending the table's name.
@@ -245,11 +236,11 @@ impl Reader<'_> {
     /// Returns whether `member` may be sent. What follows its first dot could be part of a table's
     /// name, unless there really is such a member.
     async fn is_public(&self, member: &str) -> Result<bool, Failure> {
-        let founders = &self.targets.need_genesis()?.founders;
+        let founders = &self.members.targets.need_genesis()?.founders;
         if !member.contains('.') || founders.iter().any(|founder| founder.name == member) {
             return Ok(true);
         }
-        let spaces = spaces(&self.targets, &self.rules, TABLES).await;
+        let spaces = spaces(&self.members, TABLES).await;
         Ok(spaces.is_some_and(|all| all.contains(&space_of(member).into())))
     }
 
@@ -261,7 +252,7 @@ impl Reader<'_> {
         schema: &Schema,
         key: &str,
     ) -> Result<bool, Failure> {
-        let targets = &self.targets;
+        let targets = &self.members.targets;
         let page = self.get(key.into()).await?;
         let Some(stored) = value(&page) else {
             return Ok(false);
@@ -337,7 +328,8 @@ impl Reader<'_> {
             let entries = found.keyring.client().entries();
             let entries = entries.with_neighbours(self.args.neighbours.choice());
             let file = entries.disclose(key.as_bytes(), Some(number)).await;
-            let file = file.map_err(|error| of_entries(error, Some(&self.targets), None))?;
+            let file =
+                file.map_err(|error| of_entries(error, Some(&self.members.targets), None))?;
             packaged::write_secret_file(path, with_pieces(file.to_json(), pieces))?;
             say(format!(
                 "note: anyone who has {} can read this version of the row",

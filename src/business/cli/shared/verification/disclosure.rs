@@ -1,13 +1,14 @@
 //! Checks the disclosure of a confidential value, and says what it proves.
 
 use consortium_api::Encoding;
-use consortium_blocks::{Genesis, time};
+use consortium_blocks::Genesis;
 use consortium_cli::shared::verification::Report;
 use consortium_cli::shared::verification::proof::{Proofs, ProvedValue};
 use consortium_client::confidential::{Disclosed, DisclosureFile};
 use consortium_client::{ClientError, ProofFile, Proved};
 use consortium_records::Query;
 
+use crate::shared::verification::record::WriteReport;
 use crate::shared::verification::{ProofReport, RecordProofs, statement};
 
 const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
@@ -64,11 +65,7 @@ pub(super) fn fill(
         name_claimed: is_name_claimed,
         value,
         encoding,
-        version: version.number,
-        height: version.height,
-        time: time::write(version.time_us),
-        client: version.client.to_string(),
-        signer: version.signer,
+        write: WriteReport::of(&version),
         table,
     };
     facts.add_to(report);

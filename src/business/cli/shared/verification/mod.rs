@@ -58,11 +58,8 @@ enum ProofReport {
         name_claimed: bool,
         value: String,
         encoding: Encoding,
-        version: u64,
-        height: u64,
-        time: String,
-        client: String,
-        signer: Option<String>,
+        #[serde(flatten)]
+        write: record::WriteReport,
         #[serde(skip)]
         table: String,
     },

@@ -51,7 +51,7 @@ struct PartReport {
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct WriteReport {
+pub(super) struct WriteReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     height: u64,
@@ -314,7 +314,7 @@ impl VersionReport {
 }
 
 impl WriteReport {
-    fn of(version: &Version) -> Self {
+    pub(super) fn of(version: &Version) -> Self {
         Self {
             version: Some(version.number),
             height: version.height,

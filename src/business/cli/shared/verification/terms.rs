@@ -14,6 +14,7 @@ use consortium_records::{
     Transaction,
 };
 
+use crate::shared::page_tables::remembered;
 use crate::shared::verification::statement::{self, change, name, quoted, signer};
 
 type Lines = Vec<(&'static str, String)>;
@@ -168,12 +169,8 @@ fn provenance(key: &[u8], number: Option<u64>, answer: &Answer) -> (String, Line
         );
     }
 
-    let version = entry
-        .version
-        .as_ref()
-        .filter(|version| !version.is_forgotten);
     let mut lines = vec![("key", terminal::bytes(key))];
-    if let Some(value) = version.and_then(|version| version.value.as_ref()) {
+    if let Some(value) = remembered(entry) {
         lines.push(("value", terminal::value(value)));
     }
     lines.extend(rule_lines(answer.rules.as_ref()));
