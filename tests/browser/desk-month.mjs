@@ -298,7 +298,8 @@ test("a taken number is refused beside its field, before any rule about its tota
 });
 
 test("a list adds up only what is asked for, and is saved and exported", async () => {
-  await user.visit("space/certificates", /1 record/);
+  // A page past the end of the list shows its last one.
+  await user.visit("space/certificates?page=9", /E1\/1.*1 record/s);
   await user.click("Columns");
   await user.click("Gross");
   await user.click("Total of Retention");
@@ -327,6 +328,9 @@ test("a list adds up only what is asked for, and is saved and exported", async (
   const workbook = await user.download("Export", /^certificates\.xlsx$/);
   await exec("python3", ["-m", "zipfile", "-e", workbook, join(ledger.folder, "workbook")]);
   assert.match(ledger.read("workbook/xl/worksheets/sheet1.xml"), /<v>7544\.44<.*<v>7777\.77</);
+  const cells = ledger.read("workbook/xl/sharedStrings.xml");
+  const headings = cells.slice(0, cells.indexOf("Stamp")).match(/<si>/g);
+  assert.equal(headings.length, (await user.texts("thead th:not(.select)")).length);
   await user.click("Delete the saved view");
   assert.doesNotMatch(await user.sees(/is deleted/), /To pay/);
 });

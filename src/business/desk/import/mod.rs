@@ -388,12 +388,16 @@ impl Desk {
         judge: &Judge,
         copied: Option<&Space>,
     ) -> Result<Decision, Problem> {
-        let seems_new = copied.is_some_and(|space| {
+        let is_copied = copied.and_then(|space| {
             let copy = self.mirror.last_known();
-            let table = copy.tables.get(&space.name);
-            table.is_some_and(|table| table.is_complete() && table.get(&row.key).is_none())
+            let table = copy.tables.get(&space.name)?;
+            table.is_complete().then(|| table.get(&row.key).is_some())
         });
-        if seems_new {
+        // Most rows of the desk's own workbook are not edited, so their records need no read.
+        if is_copied == Some(true) && row.edit.as_ref().is_some_and(|edit| edit.is_empty()) {
+            return Ok(Decision::without_effects(Plan::Unchanged, true));
+        }
+        if is_copied == Some(false) {
             // Only a write would show that the assumption is wrong.
             let decision = judge.assume_new(row);
             if expected_version(&decision).is_some() {

@@ -28,7 +28,8 @@ pub struct Decision {
 }
 
 impl Decision {
-    pub(super) fn without_effects(plan: Plan, has_value: bool) -> Self {
+    /// Describes a row that removes no field and adds no reader.
+    pub fn without_effects(plan: Plan, has_value: bool) -> Self {
         Self {
             plan,
             has_value,

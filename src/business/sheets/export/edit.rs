@@ -13,7 +13,6 @@ use consortium_rulebook::{Field, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::FIELD;
 use super::workbook::{KEY_HEADING, PLACEHOLDERS, is_editable};
 use crate::Zone;
 use crate::cells::TRUNCATED;
@@ -93,10 +92,15 @@ pub struct Edit {
 }
 
 impl Edit {
+    /// Returns whether no cell of the row was edited.
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
     /// Returns `record` with the edits, and the names of the fields that they change. Returns
     /// `None` if somebody has changed one of those since the export.
     pub fn apply(&self, record: &[u8]) -> Option<(Vec<u8>, Vec<String>)> {
-        if self.values.is_empty() {
+        if self.is_empty() {
             return Some((record.to_vec(), Vec::new()));
         }
 
@@ -254,20 +258,15 @@ pub(super) fn field_with_heading<'a>(
     fields: &'a [Field],
     heading: &str,
 ) -> (Option<&'a Field>, Option<Zone>) {
-    let find = |name: &str| match name.strip_prefix(FIELD) {
-        Some(name) => fields.iter().find(|field| field.name == name),
-        None => find_field(fields, name),
-    };
-
     let parts = heading
         .strip_suffix(')')
         .and_then(|start| start.rsplit_once(" ("));
     if let Some((name, zone)) = parts
-        && let Some(field) = find(name).filter(|field| field.kind == Kind::Time)
+        && let Some(field) = find_field(fields, name).filter(|field| field.kind == Kind::Time)
     {
         return (Some(field), zone.parse().ok());
     }
-    (find(heading), None)
+    (find_field(fields, heading), None)
 }
 
 fn object_of(values: &BTreeMap<String, String>) -> Vec<u8> {

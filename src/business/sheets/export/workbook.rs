@@ -9,7 +9,6 @@ use jiff::civil;
 use rust_xlsxwriter::{ExcelDateTime, Format, Workbook, Worksheet, XlsxError};
 use serde_json::value::RawValue;
 
-use super::FIELD;
 use super::edit::{Mark, STAMP_HEADING, Stamp, field_with_heading};
 use crate::Zone;
 use crate::cells::truncate;
@@ -124,22 +123,17 @@ impl<'a> ListWriter<'a> {
             heading
         };
         let heading_for = |column: ListColumn<'_>| {
-            let (heading, own, kind) = match column {
-                ListColumn::Field(field) => (heading_of(field), Some(field), &field.kind),
-                ListColumn::Changed => ("Changed".into(), None, &Kind::Time),
-                ListColumn::Value => ("Value".into(), None, &Kind::Text),
-                ListColumn::Warning => ("Warning".into(), None, &Kind::Text),
+            let heading = match column {
+                ListColumn::Field(field) => return with_zone(heading_of(field), &field.kind),
+                ListColumn::Changed => with_zone("Changed".into(), &Kind::Time),
+                ListColumn::Value => "Value".into(),
+                ListColumn::Warning => "Warning".into(),
             };
 
-            // An import must not take one column for another that has the same label.
-            let heading = with_zone(heading, kind);
-            let (found, _) = field_with_heading(&space.fields, &heading);
-            match own.filter(|own| space.fields.contains(own)) {
-                Some(own) if found != Some(own) || heading == KEY_HEADING => {
-                    with_zone(format!("{FIELD}{}", own.name), kind)
-                }
-                None if found.is_some() => format!("[{heading}]"),
-                Some(_) | None => heading,
+            // An import must not take this column for a field with the same label.
+            match field_with_heading(&space.fields, &heading) {
+                (Some(_), _) => format!("[{heading}]"),
+                (None, _) => heading,
             }
         };
         let columns = Vec::from_iter(columns.iter().map(|column| (*column, heading_for(*column))));
