@@ -46,7 +46,8 @@ pub struct Options {
 }
 
 /// What to do with a row that may be a subtotal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Totals {
     /// Report it as a mistake.
     Stop,

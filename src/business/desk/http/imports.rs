@@ -9,12 +9,11 @@ use consortium_business_procedures::import::Existing;
 use consortium_crypto::Digest;
 use consortium_sheets::Layout;
 
-use super::app::Parameters;
 use super::call::Call;
 use super::openapi::Route;
 use super::parameters::{FILE_NAME, Parameter, SPACE, optional, required};
 use super::replies::{Answer, Attachment};
-use super::transfers::receive;
+use super::transfers::{Permit, receive};
 use crate::access::rights::Right;
 use crate::api;
 use crate::import::{FILE_BYTES_MAX, Import, Progress};
@@ -66,14 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "Show what importing a spreadsheet would do",
             )
             .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
-            .parameters(&[
-                SPACE,
-                FILE_NAME,
-                EXISTING,
-                LOCALE,
-                UTC_OFFSET,
-                LAYOUT,
-            ])
+            .parameters(&[SPACE, FILE_NAME, EXISTING, LOCALE, UTC_OFFSET, LAYOUT])
             .body::<Attachment>(),
         Route::new(Method::POST, "/v1/spaces/{space}/imports", import)
             .named("importRows", "Import a spreadsheet")
@@ -82,17 +74,14 @@ pub(super) fn routes() -> Vec<Route> {
                  written twice. After an interruption, preview the file again to import the rest.",
             )
             .parameters(&[
-                SPACE,
-                FILE_NAME,
-                EXISTING,
-                LOCALE,
-                DIGEST,
-                UTC_OFFSET,
-                LAYOUT,
+                SPACE, FILE_NAME, EXISTING, LOCALE, DIGEST, UTC_OFFSET, LAYOUT,
             ])
             .body::<Attachment>(),
         Route::new(Method::GET, "/v1/spaces/{space}/imports", progress)
-            .named("importProgress", "Show how far the caller's running import is")
+            .named(
+                "importProgress",
+                "Show how far the caller's running import is",
+            )
             .parameters(&[SPACE, DIGEST]),
         Route::new(Method::DELETE, "/v1/spaces/{space}/imports", cancel)
             .named("cancelImport", "Stop the caller's running import")
@@ -150,31 +139,9 @@ async fn run(
     previewed: Option<Digest>,
     progress: Arc<Progress>,
 ) -> Answer<api::Import> {
-    let parameters = &call.parameters;
-    let existing = parameters.optional::<String>("existing")?;
-    let existing = match serde_json::from_value(existing.into()) {
-        Ok(None | Some(api::Existing::Stop)) => Existing::Stop,
-        Ok(Some(api::Existing::Keep)) => Existing::Keep,
-        Ok(Some(api::Existing::Replace)) => Existing::Replace,
-        Ok(Some(api::Existing::Update)) => Existing::Update,
-        Err(_) => {
-            return Err(Code::Invalid.because("'existing' must be stop, keep, update or replace"));
-        }
-    };
-
-    let layout = layout(parameters)?;
-    let utc_offset = parameters.optional("utc_offset")?;
-    let (file, permit) = receive(&call, body, FILE_BYTES_MAX).await?;
-    let import = Import {
-        space: call.space.clone(),
-        file,
-        existing,
-        layout,
-        skip_like: Vec::new(),
-        utc_offset,
-        progress,
-        previewed,
-    };
+    let (mut import, permit) = read(&call, body).await?;
+    import.previewed = previewed;
+    import.progress = progress;
     let imported = call.on_thread(async move |call| {
         let _permit = permit;
         call.desk.import(&call.caller, import).await
@@ -183,17 +150,7 @@ async fn run(
 }
 
 async fn import_layout(call: Call, body: Body) -> Answer<api::ImportLayout> {
-    let parameters = &call.parameters;
-    let layout = layout(parameters)?;
-    let skip_like = Vec::from_iter(parameters.optional::<u64>("skip_like")?);
-    let (file, permit) = receive(&call, body, FILE_BYTES_MAX).await?;
-    let import = Import {
-        space: call.space.clone(),
-        file,
-        layout,
-        skip_like,
-        ..Import::default()
-    };
+    let (import, permit) = read(&call, body).await?;
     let proposed = call.on_thread(async move |call| {
         let _permit = permit;
         call.desk.propose_layout(&call.caller, &import)
@@ -201,11 +158,30 @@ async fn import_layout(call: Call, body: Body) -> Answer<api::ImportLayout> {
     proposed.await
 }
 
-fn layout(parameters: &Parameters) -> Result<Layout, Problem> {
+/// Reads the file, and those of the parameters that its route has.
+async fn read(call: &Call, body: Body) -> Result<(Import, Permit), Problem> {
+    let parameters = &call.parameters;
+    let existing = parameters.optional::<String>("existing")?;
+    let existing: Option<Existing> = serde_json::from_value(existing.into())
+        .map_err(|_| Code::Invalid.because("'existing' must be stop, keep, update or replace"))?;
+
     let text: String = parameters.optional("layout")?.unwrap_or_default();
     let mut layout = Layout::parse(&text).map_err(|error| Code::Invalid.because(error))?;
     if let Some(locale) = parameters.optional("locale")? {
         layout.set_locale(locale);
     }
-    Ok(layout)
+    let skip_like = Vec::from_iter(parameters.optional::<u64>("skip_like")?);
+    let utc_offset = parameters.optional("utc_offset")?;
+
+    let (file, permit) = receive(call, body, FILE_BYTES_MAX).await?;
+    let import = Import {
+        space: call.space.clone(),
+        file,
+        existing: existing.unwrap_or_default(),
+        layout,
+        skip_like,
+        utc_offset,
+        ..Import::default()
+    };
+    Ok((import, permit))
 }

@@ -259,7 +259,7 @@ impl Desk {
             line: row.line,
             key: short_key(space, &row.key),
             verdict: verdict(decision),
-            version: expected_version(decision),
+            version: decision.plan.version(),
             fields: Json::parse(&row.value).and_then(|value| value.to_fields()),
         });
         problems.truncate(SHOWN_MAX);
@@ -400,7 +400,7 @@ impl Desk {
         if is_copied == Some(false) {
             // Only a write would show that the assumption is wrong.
             let decision = judge.assume_new(row);
-            if expected_version(&decision).is_some() {
+            if decision.plan.version().is_some() {
                 return Ok(decision);
             }
         }
@@ -467,7 +467,7 @@ fn changes(
 ) -> Vec<serde_json::Value> {
     let mut changes = Vec::new();
     for (row, decision) in rows.iter().zip(decisions) {
-        let Some(version) = expected_version(decision) else {
+        let Some(version) = decision.plan.version() else {
             continue;
         };
         let value: &[u8] = match whole.get(&row.key[..]) {
@@ -563,19 +563,6 @@ fn verdict(decision: &Decision) -> Verdict {
         Plan::Unchanged => Verdict::Unchanged,
         Plan::Keep => Verdict::Keep,
         Plan::Conflict | Plan::Outdated | Plan::Partial | Plan::Refused => Verdict::Problem,
-    }
-}
-
-/// Returns the version on which a row is written, if it is written.
-fn expected_version(decision: &Decision) -> Option<u64> {
-    match decision.plan {
-        Plan::Write { version } => Some(version),
-        Plan::Unchanged
-        | Plan::Keep
-        | Plan::Conflict
-        | Plan::Outdated
-        | Plan::Partial
-        | Plan::Refused => None,
     }
 }
 
@@ -744,7 +731,7 @@ fn batches(rows: &[Entry], decisions: &[Decision]) -> Vec<Update> {
     let mut batches: Vec<Transaction> = Vec::new();
     let mut bytes = 0;
     for (row, decision) in rows.iter().zip(decisions) {
-        let Some(version) = expected_version(decision) else {
+        let Some(version) = decision.plan.version() else {
             continue;
         };
 

@@ -12,11 +12,12 @@ use bytes::Bytes;
 use consortium_api::{Outcome, Wait};
 use consortium_client::entries;
 use consortium_records::{Code, Condition, Transaction};
-use consortium_sheets::{Entry, Spooled};
+use consortium_sheets::Entry;
 use futures_util::{StreamExt, stream};
 
 use super::plan::Plan;
 use super::rows::{Rows, plain_bytes};
+use super::spool::Spooled;
 use super::{Counts, Decision, Error, Event, Existing, Importer, Refusal, State, Step, Verdict};
 use crate::procedure::Reporter;
 use crate::rejection::Rejection;
@@ -43,14 +44,7 @@ pub(super) struct Row {
     merged: Option<Vec<u8>>,
     refusal: Option<Refusal>,
     /// The result of its write, if that was sent.
-    result: Option<Result<(), Obstacle>>,
-}
-
-/// Why a row is not written.
-enum Obstacle {
-    Rejected(Box<Rejection>),
-    /// Our own client has found a wrong computed value, or a broken rule on private fields.
-    Refused(String),
+    result: Option<Verdict>,
 }
 
 impl Importer<'_> {
@@ -151,7 +145,8 @@ impl Importer<'_> {
             let outcome = match self.rejection_of(&operation, step).await {
                 Ok(Some(outcome)) => outcome,
                 Ok(None) => {
-                    part.iter_mut().for_each(|row| row.result = Some(Ok(())));
+                    part.iter_mut()
+                        .for_each(|row| row.result = Some(row.success()));
                     continue;
                 }
                 Err(error) => {
@@ -169,7 +164,7 @@ impl Importer<'_> {
                         continue;
                     };
 
-                    row.result = Some(Err(Obstacle::Refused(message)));
+                    row.result = Some(Verdict::Refused { reason: message });
                     if step == Step::Write {
                         break;
                     }
@@ -189,7 +184,10 @@ impl Importer<'_> {
                 }
 
                 let rejection = Rejection::of(&self.judge.client, &operation, &outcome).await;
-                row.result = Some(Err(Obstacle::Rejected(Box::new(rejection))));
+                row.result = Some(Verdict::Rejected {
+                    rejection: Box::new(rejection),
+                    is_taken: is_taken(row.plan, &outcome),
+                });
                 if step == Step::Write {
                     break;
                 }
@@ -261,7 +259,7 @@ impl Importer<'_> {
 }
 
 impl Row {
-    pub(super) fn of(spooled: Spooled) -> Self {
+    pub(super) fn of(spooled: Spooled<Entry>) -> Self {
         Self {
             offset: spooled.offset,
             entry: spooled.entry,
@@ -272,26 +270,24 @@ impl Row {
         }
     }
 
+    fn success(&self) -> Verdict {
+        if self.plan == (Plan::Write { version: 0 }) {
+            return Verdict::Create;
+        }
+        Verdict::Replace
+    }
+
     fn into_verdict(self) -> (Entry, Verdict) {
-        let verdict = match (self.plan, self.result) {
-            (Plan::Write { version: 0 }, Some(Ok(()))) => Verdict::Create,
-            (Plan::Write { .. }, Some(Ok(()))) => Verdict::Replace,
-            (Plan::Write { .. }, Some(Err(Obstacle::Rejected(rejection)))) => Verdict::Rejected {
-                is_taken: is_taken(self.plan, &rejection.outcome),
-                rejection,
-            },
-            (Plan::Write { .. }, Some(Err(Obstacle::Refused(reason)))) => {
-                Verdict::Refused { reason }
-            }
-            (Plan::Write { .. }, None) => Verdict::NotSent,
-            (Plan::Unchanged, _) => Verdict::Unchanged,
-            (Plan::Keep, _) => Verdict::Keep,
-            (Plan::Outdated, _) => Verdict::Outdated,
-            (Plan::Partial, _) => Verdict::Partial,
-            (Plan::Refused, _) => {
+        let verdict = match self.plan {
+            Plan::Write { .. } => self.result.unwrap_or(Verdict::NotSent),
+            Plan::Unchanged => Verdict::Unchanged,
+            Plan::Keep => Verdict::Keep,
+            Plan::Outdated => Verdict::Outdated,
+            Plan::Partial => Verdict::Partial,
+            Plan::Refused => {
                 Verdict::NotUpdated(self.refusal.expect("a refused row is decided again"))
             }
-            (Plan::Conflict, _) => Verdict::Conflict,
+            Plan::Conflict => Verdict::Conflict,
         };
         (self.entry, verdict)
     }

@@ -4,19 +4,20 @@
 //! needs one request, and neither side has to fit into memory. The listing is read as it is
 //! stored, so that only the values under the file's own keys are fetched and decrypted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_client::entries::{Content, StoredForm};
 use consortium_records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
-use consortium_sheets::{Entry, Spool, is_same_value};
+use consortium_sheets::{Entry, is_same_value};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::decision::Decision;
 use super::plan::{Found, Plan};
 use super::private::{self, Records};
 use super::rows::Rows;
+use super::spool::Spool;
 use super::{Error, Event, Existing, Importer, Judge, Problem};
 use crate::procedure::Reporter;
 
@@ -39,8 +40,6 @@ struct Match {
 struct Effects {
     /// The number of entries that lose each field.
     removed: BTreeMap<String, u64>,
-    /// Those of these fields that the rulebook no longer declares.
-    undeclared: BTreeSet<String>,
     /// The most that the fields which an update keeps add to any row.
     kept_bytes_max: usize,
 }
@@ -56,17 +55,15 @@ impl Importer<'_> {
         let mut matches = Vec::new();
         let mut effects = Effects::default();
         page.next = Some(Next::Key(Bytes::new()));
-        let mut previous: Option<(Vec<u8>, u64)> = None;
+        let mut previous: Option<(Bytes, u64)> = None;
 
         for (done, item) in (1..).zip(rows.keys.sorted()?) {
             let (key, offset) = item?;
 
             if let Some((_, first)) = previous.as_ref().filter(|(earlier, _)| *earlier == key) {
-                let first = rows.spool.get(*first)?;
-                let again = rows.spool.get(offset)?;
                 report(Event::Problem(Problem::Repeated {
-                    entry: again.entry,
-                    first_line: first.entry.line,
+                    entry: rows.spool.get(offset)?,
+                    first_line: rows.spool.get(*first)?.line,
                 }));
                 continue;
             }
@@ -77,7 +74,7 @@ impl Importer<'_> {
                     .await?;
                 let range = Range {
                     prefix: Bytes::copy_from_slice(&rows.stored_prefix),
-                    from: Bytes::copy_from_slice(&key),
+                    from: key.clone(),
                     limit: limit as u16,
                 };
                 page = self
@@ -89,10 +86,7 @@ impl Importer<'_> {
                 report(Event::Compared { rows: done });
             }
 
-            if let Ok(index) = page
-                .entries
-                .binary_search_by(|entry| entry.key[..].cmp(&key))
-            {
+            if let Ok(index) = page.entries.binary_search_by(|entry| entry.key.cmp(&key)) {
                 let entry = &mut page.entries[index];
                 matches.extend(entry.version.take().map(|version| Match {
                     offset,
@@ -105,18 +99,14 @@ impl Importer<'_> {
 
         self.mark(&rows.spool, matches, &mut effects).await?;
         rows.overhead_bytes += effects.kept_bytes_max;
-        if !effects.removed.is_empty() {
-            let fields = effects.removed;
-            let undeclared = effects.undeclared;
-            report(Event::Removes { fields, undeclared });
-        }
+        report(Event::Removes(effects.removed));
         Ok(())
     }
 
     /// Marks the rows with their plans, and adds to the `effects`.
     async fn mark(
         &self,
-        spool: &Spool,
+        spool: &Spool<Entry>,
         matches: Vec<Match>,
         effects: &mut Effects,
     ) -> Result<(), Error> {
@@ -128,7 +118,7 @@ impl Importer<'_> {
         let records = &self.judge.open_records(&versions).await?;
 
         let mark = async |found: Match| {
-            let entry = spool.get(found.offset)?.entry;
+            let entry = spool.get(found.offset)?;
             let decision = self
                 .judge
                 .plan(&entry, &found.stored_key, &found.version, records)
@@ -136,21 +126,18 @@ impl Importer<'_> {
             spool.mark(found.offset, decision.plan.to_mark())?;
             let merged_bytes = decision.merged.as_ref().map_or(0, Vec::len);
             let kept_bytes = merged_bytes.saturating_sub(entry.value.len());
-            Ok::<_, Error>((entry.key, decision.removed_fields, kept_bytes))
+            Ok::<_, Error>((decision.removed_fields, kept_bytes))
         };
 
         let marked = stream::iter(matches)
             .map(mark)
             .buffer_unordered(FETCHES_MAX);
-        let marked: Vec<(_, Vec<String>, usize)> = marked.try_collect().await?;
-        for (key, names, kept_bytes) in marked {
+        let marked: Vec<(Vec<String>, usize)> = marked.try_collect().await?;
+        for (names, kept_bytes) in marked {
             effects.kept_bytes_max = effects.kept_bytes_max.max(kept_bytes);
             for name in names {
                 let removed = &mut effects.removed;
                 if removed.len() < REMOVED_FIELDS_MAX || removed.contains_key(&name) {
-                    if self.judge.is_undeclared(&key, &name) {
-                        effects.undeclared.insert(name.clone());
-                    }
                     *removed.entry(name).or_default() += 1;
                 }
             }
@@ -170,10 +157,7 @@ impl Judge {
             return Ok(());
         }
 
-        let stored_key = self.entries.placement(&written).await?.stored_key;
-        let query = Query::Get(stored_key, None);
-        let mut page = self.client.query_contents(query).await?;
-        let newest = page.answer.entries.pop().and_then(|found| found.version);
+        let (_, newest) = self.newest_version(&written).await?;
         // An erased record counts too, because its row must be skipped.
         if newest.is_some_and(|version| version.value.is_some() || version.is_forgotten) {
             entry.key = written;
@@ -193,18 +177,25 @@ impl Judge {
 
     /// Reads the row's key, and decides. Unlike a listing, this also sees that the key was deleted.
     pub async fn decide(&self, entry: &Entry) -> Result<Decision, Error> {
-        let stored_key = self.entries.placement(&entry.key).await?.stored_key;
-        let mut page = self
-            .client
-            .query_contents(Query::Get(stored_key.clone(), None))
-            .await?;
-        match page.answer.entries.pop().and_then(|entry| entry.version) {
+        let (stored_key, newest) = self.newest_version(&entry.key).await?;
+        match newest {
             Some(version) => {
                 let records = self.open_records(&[(&stored_key, &version)]).await?;
                 self.plan(entry, &stored_key, &version, &records).await
             }
             None => Ok(self.assume_new(entry)),
         }
+    }
+
+    /// Returns `key` as the ledger stores it, with its newest version.
+    async fn newest_version(&self, key: &[u8]) -> Result<(Bytes, Option<Version>), Error> {
+        let stored_key = self.entries.placement(key).await?.stored_key;
+        let query = Query::Get(stored_key.clone(), None);
+        let mut page = self.client.query_contents(query).await?;
+        Ok((
+            stored_key,
+            page.answer.entries.pop().and_then(|found| found.version),
+        ))
     }
 
     async fn plan(

@@ -21,6 +21,8 @@ mod keys;
 mod plan;
 mod private;
 mod rows;
+mod sorter;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -55,7 +57,8 @@ use crate::rejection::Rejection;
 pub const PROBLEMS_MAX: u64 = 20;
 
 /// What to do if a key has another value, or was deleted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Existing {
     #[default]
     Stop,
@@ -148,11 +151,7 @@ pub enum Event {
         rows: u64,
     },
     /// The rows would remove these fields, each from this many entries.
-    Removes {
-        fields: BTreeMap<String, u64>,
-        /// Those of the fields that the rulebook no longer declares.
-        undeclared: BTreeSet<String>,
-    },
+    Removes(BTreeMap<String, u64>),
     Problem(Problem),
     /// The agreement was submitted. Its result is its id, unless it was rejected.
     Proposed {

@@ -63,16 +63,20 @@ impl Plan {
         }
     }
 
+    /// Returns the version on which the row is written, if it is written.
+    pub fn version(self) -> Option<u64> {
+        let Self::Write { version } = self else {
+            return None;
+        };
+        Some(version)
+    }
+
     pub(super) fn to_mark(self) -> u64 {
-        match self {
-            Self::Write { version } => version,
-            Self::Unchanged => u64::MAX,
-            Self::Keep => u64::MAX - 1,
-            Self::Conflict => u64::MAX - 2,
-            Self::Outdated => u64::MAX - 3,
-            Self::Partial => u64::MAX - 4,
-            Self::Refused => u64::MAX - 5,
+        if let Some(version) = self.version() {
+            return version;
         }
+        let others = Self::WITHOUT_VERSION.iter();
+        u64::MAX - others.take_while(|plan| **plan != self).count() as u64
     }
 
     pub(super) fn from_mark(mark: u64) -> Self {

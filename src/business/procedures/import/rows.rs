@@ -3,11 +3,14 @@
 use std::fs::File;
 use std::io;
 
+use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_machine::business_mutants::Bug;
-use consortium_sheets::{Entry, Reader, Sorter, Spool};
+use consortium_sheets::{Entry, Reader};
 
 use super::keys::PrivateColumns;
+use super::sorter::Sorter;
+use super::spool::Spool;
 use super::{Error, Event, Importer, Numbering, Problem, private};
 use crate::procedure::Reporter;
 
@@ -16,7 +19,7 @@ const ROW_BYTES: usize = 32;
 
 /// The valid rows of the file.
 pub(super) struct Rows {
-    pub(super) spool: Spool,
+    pub(super) spool: Spool<Entry>,
     /// The stored key of each row, with its offset in the spool.
     pub(super) keys: Sorter,
     pub(super) count: u64,
@@ -43,17 +46,17 @@ impl Rows {
         })
     }
 
-    fn push(&mut self, entry: &Entry, stored_key: Vec<u8>) -> io::Result<()> {
+    fn push(&mut self, entry: &Entry, stored_key: Bytes) -> io::Result<()> {
         if self.count == 0 {
-            self.stored_prefix.clone_from(&stored_key);
+            self.stored_prefix = stored_key.to_vec();
         }
         let pairs = self.stored_prefix.iter().zip(&stored_key);
         let shared = pairs.take_while(|(one, other)| one == other).count();
         self.stored_prefix.truncate(shared);
 
-        let offset = self.spool.push(entry)?;
         self.count += 1;
-        self.keys.push(stored_key, offset)
+        self.keys.push(stored_key, self.spool.end)?;
+        self.spool.push(entry, 0)
     }
 }
 
@@ -94,13 +97,8 @@ impl Importer<'_> {
 
             self.judge.match_spelling(&mut entry).await?;
             if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
-                let mismatch = consortium_sheets::Problem::wrong_row(expected);
-                report(Event::Problem(Problem::Unreadable(
-                    consortium_sheets::Error {
-                        line: Some(entry.line),
-                        ..mismatch.into()
-                    },
-                )));
+                let error = consortium_sheets::Problem::wrong_row(expected).at(entry.line);
+                report(Event::Problem(Problem::Unreadable(error)));
                 continue;
             }
 
@@ -116,7 +114,7 @@ impl Importer<'_> {
 
             rows.overhead_bytes = rows.overhead_bytes.max(placement.overhead_bytes);
             rows.has_derived_fields |= self.judge.derived_space(&entry.key).is_some();
-            rows.push(&entry, placement.stored_key.into())?;
+            rows.push(&entry, placement.stored_key)?;
         }
 
         report(Event::Skipped(reader.skipped().clone()));

@@ -174,7 +174,7 @@ impl Judge {
     }
 
     /// Returns whether the rulebook declares the fields of `key`, and `name` is not one of them.
-    pub(super) fn is_undeclared(&self, key: &[u8], name: &str) -> bool {
+    fn is_undeclared(&self, key: &[u8], name: &str) -> bool {
         let space = self.rulebook.as_ref().and_then(|book| book.space_of(key));
         space.is_some_and(|space| {
             !space.fields.is_empty() && space.fields.iter().all(|field| field.name != name)

@@ -7,9 +7,10 @@ use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use consortium_application::{Service, offers};
-use consortium_business_procedures::import::{self, Import};
+use consortium_business_procedures::import::{self, Existing, Import};
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::{Common, Signing};
@@ -17,9 +18,9 @@ use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{lists, packaged};
 use consortium_records::Who;
-use consortium_rulebook::Rulebook;
-use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, Zone};
+use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, Totals, Zone};
 use consortium_util::text_file;
+use serde::de::DeserializeOwned;
 
 use self::report::{Report, temporary, unreadable};
 use crate::shared::agreements::announce;
@@ -92,14 +93,15 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     utc_offset: Option<Zone>,
     /// What to do with a row that may be a subtotal [default: stop].
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = one_of::<Totals>(&["stop", "skip", "keep"]))]
     totals: Option<Totals>,
     /// The encoding of the file, such as windows-1252 [default: UTF-8].
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
     /// What to do if a key has another value, or was deleted. An update changes only the file's
     /// columns.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, default_value = "stop")]
+    #[arg(value_parser = one_of::<Existing>(&["stop", "keep", "replace", "update"]))]
     existing: Existing,
     /// Propose the records to these parties as one agreement.
     #[arg(long, value_name = "WHO", value_delimiter = ',', value_parser = party)]
@@ -111,27 +113,10 @@ pub(crate) struct ImportArgs {
     signing: Signing,
 }
 
-/// The variants have no doc comments, to keep `--help` short.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum Existing {
-    #[default]
-    Stop,
-
-    Keep,
-
-    Replace,
-
-    Update,
-}
-
-/// The variants have no doc comments, to keep `--help` short.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Totals {
-    Stop,
-
-    Skip,
-
-    Keep,
+fn one_of<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+    names: &'static [&'static str],
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(names).try_map(|name| serde_json::from_value(name.into()))
 }
 
 fn new_name(text: &str) -> Result<(String, String), &'static str> {
@@ -176,8 +161,27 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         }
         found => found.and_then(Result::ok),
     };
-    let options = reading_options(args, layout, rulebook);
-    let stated_header_row = options.layout.header_row;
+    let stated_header_row = layout.header_row;
+    let is_key_column_default = args.key_column.is_empty();
+    let options = Options {
+        prefix: args.prefix.clone(),
+        key_column: if is_key_column_default {
+            "key".into()
+        } else {
+            args.key_column.join(",")
+        },
+        is_key_column_default,
+        rulebook,
+        types: args.types.clone(),
+        layout,
+        skip_like: args.skip_like.clone(),
+        renamed: args.rename.clone(),
+        omitted: args.omit.clone(),
+        allows_partial_rows: args.existing == Existing::Update,
+        workbook_mib_max: Some(WORKBOOK_MIB_MAX),
+        totals: args.totals,
+        ..Options::default()
+    };
     let preview = Preview::of(file, options);
     let preview = preview.map_err(|error| unreadable(&args.path, &error))?;
     if let Some(path) = &args.save_layout {
@@ -195,12 +199,7 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
     }
 
     let options = import::Options {
-        existing: match args.existing {
-            Existing::Stop => import::Existing::Stop,
-            Existing::Keep => import::Existing::Keep,
-            Existing::Replace => import::Existing::Replace,
-            Existing::Update => import::Existing::Update,
-        },
+        existing: args.existing,
         is_dry_run: args.dry_run,
     };
     // A missing home directory is reported only when a row needs it.
@@ -245,35 +244,6 @@ fn layout(args: &ImportArgs) -> Result<Layout, Failure> {
         layout.set_locale(locale);
     }
     Ok(layout)
-}
-
-fn reading_options(args: &ImportArgs, layout: Layout, rulebook: Option<Rulebook>) -> Options {
-    let is_key_column_default = args.key_column.is_empty();
-    let key_column = if is_key_column_default {
-        "key".into()
-    } else {
-        args.key_column.join(",")
-    };
-
-    Options {
-        prefix: args.prefix.clone(),
-        key_column,
-        is_key_column_default,
-        rulebook,
-        types: args.types.clone(),
-        layout,
-        skip_like: args.skip_like.clone(),
-        renamed: args.rename.clone(),
-        omitted: args.omit.clone(),
-        allows_partial_rows: args.existing == Existing::Update,
-        workbook_mib_max: Some(WORKBOOK_MIB_MAX),
-        totals: args.totals.map(|totals| match totals {
-            Totals::Stop => consortium_sheets::Totals::Stop,
-            Totals::Skip => consortium_sheets::Totals::Skip,
-            Totals::Keep => consortium_sheets::Totals::Keep,
-        }),
-        ..Options::default()
-    }
 }
 
 /// Opens the input. A pipe is copied to a temporary file, because it is read more than once.

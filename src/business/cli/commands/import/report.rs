@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consortium_api::{Encoding, Submitted};
 use consortium_application::kv::KEY_BYTES_MAX;
 use consortium_business_procedures::import::{
-    Counts, Error, Event, PROBLEMS_MAX, Problem, Step, Verdict,
+    Counts, Error, Event, Existing, PROBLEMS_MAX, Problem, Step, Verdict,
 };
 use consortium_cli::shared::outcome::describe;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure, SIZE_LIMIT};
@@ -22,7 +22,7 @@ use consortium_records::Code;
 use consortium_sheets::Entry;
 use serde_json::json;
 
-use crate::commands::import::{Existing, ImportArgs};
+use crate::commands::import::ImportArgs;
 use crate::shared::agreements::PROPOSAL_LIMITS;
 use crate::shared::entry_advice;
 use crate::shared::explain::Explain;
@@ -101,31 +101,19 @@ impl<'a> Report<'a> {
                 }
             }
             Event::Compared { rows } => self.advance_to(rows),
-            Event::Removes { fields, undeclared } => {
+            Event::Removes(fields) => {
+                // A real import continues at once, so it is too late to prevent the removal.
+                let advice = if self.args.dry_run {
+                    "To keep a field that the rulebook declares, use --existing update"
+                } else {
+                    "`consortium history KEY` shows its values in the retained versions"
+                };
                 for (name, entries) in fields {
-                    let (reason, prevention) = if undeclared.contains(&name) {
-                        (
-                            "the rulebook no longer declares it",
-                            "To keep its values, put them into the column of another field",
-                        )
-                    } else {
-                        (
-                            "the file has no value for it",
-                            "To keep it, use --existing update",
-                        )
-                    };
-                    // A real import continues at once, so it is too late to prevent the removal.
-                    let advice = if self.args.dry_run {
-                        prevention
-                    } else {
-                        "`consortium history KEY` shows its values in the retained versions"
-                    };
-
                     let name = terminal::quoted(&name);
                     let noun = if entries == 1 { "record" } else { "records" };
                     say(format!(
                         "warning: the import removes the field {name} from {entries} {noun}, \
-                         because {reason}. {advice}"
+                         because the file has no value for it. {advice}"
                     ));
                 }
             }
@@ -286,7 +274,8 @@ impl<'a> Report<'a> {
             if let Verdict::Rejected { rejection, .. } = &verdict {
                 self.has_broken_rule |= rejection.code() == Some(Code::Rule);
             }
-            let (verdict, problem) = explain_verdict(verdict, self.args.existing);
+            let word = word_for(&verdict, self.args.existing);
+            let problem = failure_of(verdict);
             let reason = problem.as_ref().map(|failure| &failure.what);
 
             if self.args.dry_run && output.is_json() {
@@ -294,13 +283,13 @@ impl<'a> Report<'a> {
                 let (value, encoding) = Encoding::write(&entry.value);
                 let item = json!({
                     "line": entry.line, "key": key, "key_encoding": key_encoding, "value": value,
-                    "encoding": encoding, "verdict": verdict, "reason": reason,
+                    "encoding": encoding, "verdict": word, "reason": reason,
                 });
                 output.line(&item, |_| String::new())?;
             } else if self.args.dry_run {
                 let key = terminal::bytes(&entry.key);
                 let value = terminal::bytes(&entry.value);
-                let verdict = reason.map_or(verdict.into(), |why| format!("{verdict}: {why}"));
+                let verdict = reason.map_or(word.into(), |why| format!("{word}: {why}"));
                 table.push(vec![entry.line.to_string(), key, verdict, value]);
             }
 
@@ -359,57 +348,55 @@ impl<'a> Report<'a> {
     }
 }
 
-/// Returns the word for `verdict`, and the failure if it keeps the row from being imported.
-fn explain_verdict(verdict: Verdict, existing: Existing) -> (&'static str, Option<Failure>) {
+fn word_for(verdict: &Verdict, existing: Existing) -> &'static str {
     match verdict {
-        Verdict::Create => ("create", None),
-        Verdict::Replace if existing == Existing::Update => ("update", None),
-        Verdict::Replace => ("replace", None),
-        Verdict::Unchanged => ("unchanged", None),
-        Verdict::Keep => ("keep", None),
-        Verdict::NotSent => ("not sent", None),
-        Verdict::Outdated => {
-            let what = "the record has a newer version than the one in the export";
-            let next = "remove the row from the file, or export again and repeat your edit";
-            (
-                "conflict",
-                Some(Failure::refused(ErrorName::RowConflict, what, next)),
-            )
+        Verdict::Create => "create",
+        Verdict::Replace if existing == Existing::Update => "update",
+        Verdict::Replace => "replace",
+        Verdict::Unchanged => "unchanged",
+        Verdict::Keep => "keep",
+        Verdict::NotSent => "not sent",
+        Verdict::Outdated | Verdict::Partial | Verdict::Conflict => "conflict",
+        Verdict::NotUpdated(_) | Verdict::Refused { .. } | Verdict::Rejected { .. } => "rejected",
+    }
+}
+
+/// Returns the failure if `verdict` keeps its row from being imported.
+fn failure_of(verdict: Verdict) -> Option<Failure> {
+    Some(match verdict {
+        Verdict::Create
+        | Verdict::Replace
+        | Verdict::Unchanged
+        | Verdict::Keep
+        | Verdict::NotSent => {
+            return None;
         }
-        Verdict::Partial => {
-            let what = "the row would delete the private fields that were hidden in the export";
-            let next = "export again with --fields and with the key that imports, and repeat your \
-                        edit";
-            (
-                "conflict",
-                Some(Failure::refused(ErrorName::WouldDeleteFields, what, next)),
-            )
-        }
-        Verdict::NotUpdated(refusal) => {
-            let what = terminal::line(&refusal.to_string());
-            (
-                "rejected",
-                Some(Failure::refused(ErrorName::RowRefused, what, "")),
-            )
-        }
-        Verdict::Conflict => {
-            let what = "the key has another value, or was deleted";
-            let next = "add --existing keep to skip such rows, --existing update to change only \
-                        the file's columns, or --existing replace to write whole records";
-            (
-                "conflict",
-                Some(Failure::refused(ErrorName::RowConflict, what, next)),
-            )
-        }
-        Verdict::Refused { reason } => {
-            let what = terminal::line(&reason).to_string();
-            let next = "correct the row. The readers of private fields check their rules, so it \
-                        was not sent";
-            (
-                "rejected",
-                Some(Failure::refused(ErrorName::InvalidRecord, what, next)),
-            )
-        }
+        Verdict::Outdated => Failure::refused(
+            ErrorName::RowConflict,
+            "the record has a newer version than the one in the export",
+            "remove the row from the file, or export again and repeat your edit",
+        ),
+        Verdict::Partial => Failure::refused(
+            ErrorName::WouldDeleteFields,
+            "the row would delete the private fields that were hidden in the export",
+            "export again with --fields and with the key that imports, and repeat your edit",
+        ),
+        Verdict::NotUpdated(refusal) => Failure::refused(
+            ErrorName::RowRefused,
+            terminal::line(&refusal.to_string()),
+            "",
+        ),
+        Verdict::Conflict => Failure::refused(
+            ErrorName::RowConflict,
+            "the key has another value, or was deleted",
+            "add --existing keep to skip such rows, --existing update to change only the file's \
+             columns, or --existing replace to write whole records",
+        ),
+        Verdict::Refused { reason } => Failure::refused(
+            ErrorName::InvalidRecord,
+            terminal::line(&reason),
+            "correct the row. The readers of private fields check their rules, so it was not sent",
+        ),
         Verdict::Rejected {
             rejection,
             is_taken,
@@ -420,9 +407,9 @@ fn explain_verdict(verdict: Verdict, existing: Existing) -> (&'static str, Optio
             if is_taken {
                 failure.next = TAKEN.into();
             }
-            ("rejected", Some(failure))
+            failure
         }
-    }
+    })
 }
 
 pub(super) fn unreadable(path: &Path, error: &consortium_sheets::Error) -> Failure {
