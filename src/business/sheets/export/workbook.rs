@@ -78,15 +78,16 @@ pub enum ListCell {
 pub struct ListWriter<'a> {
     space: &'a Space,
     columns: Vec<(ListColumn<'a>, String)>,
-    cells: Cells,
+    notation: Notation,
+    size: Size,
     records: Sheet,
     lines: Vec<(&'a Field, Sheet)>,
 }
 
-/// Writes cells, and counts them.
-struct Cells {
-    notation: Notation,
-    count: usize,
+/// What all sheets have together.
+#[derive(Default)]
+struct Size {
+    cells: usize,
     text_bytes: usize,
 }
 
@@ -94,7 +95,13 @@ struct Sheet {
     title: String,
     grid: Worksheet,
     row: u32,
-    column: u16,
+}
+
+struct Cell {
+    /// The text with which an import reads the cell.
+    text: String,
+    /// What a spreadsheet stores in place of that text, and the pattern that shows it.
+    number: Option<(f64, String)>,
 }
 
 pub(super) fn is_editable(field: &Field) -> bool {
@@ -140,7 +147,7 @@ impl<'a> ListWriter<'a> {
 
         let headings = columns.iter().map(|(_, heading)| heading.clone());
         let mut records = Sheet::new(space.title(), headings.chain([STAMP_HEADING.into()]))?;
-        records.grid.set_column_hidden(records.column - 1)?;
+        records.grid.set_column_hidden(columns.len() as u16 + 1)?;
 
         // As in the list, a key that is just one field takes that field's column.
         if let Some((ListColumn::Field(first), _)) = columns.first()
@@ -163,15 +170,11 @@ impl<'a> ListWriter<'a> {
             }
         }
 
-        let cells = Cells {
-            notation: Notation::new(None, zone.clone(), rulebook),
-            count: 0,
-            text_bytes: 0,
-        };
         Ok(Self {
             space,
             columns,
-            cells,
+            notation: Notation::new(None, zone.clone(), rulebook),
+            size: Size::default(),
             records,
             lines,
         })
@@ -187,27 +190,25 @@ impl<'a> ListWriter<'a> {
         key: &str,
         cell_in: impl Fn(ListColumn<'a>) -> ListCell,
     ) -> Result<(), WorkbookError> {
-        let Self { cells, records, .. } = self;
+        let notation = &self.notation;
         let mut stamp = Stamp::default();
         stamp.add(&Mark::Key(
             &[&self.space.prefix[..], key.as_bytes()].concat(),
         ));
 
-        cells.begin_row(records, key)?;
+        let mut row = Vec::new();
         for (column, heading) in &self.columns {
-            let cell = cell_in(*column);
-            let text = match (cell.json(), *column) {
-                (Err(placeholder), _) => cells.text(records, placeholder)?,
+            let cell = match (cell_in(*column).json(), *column) {
+                (Err(placeholder), _) => Cell::text(placeholder),
                 (Ok(json), ListColumn::Field(field)) => {
                     stamp.add(&Mark::Value(&field.name, json));
-                    cells.value(records, field, json)?
+                    Cell::of(field, json, notation)
                 }
-                (Ok(json), ListColumn::Changed) => cells.time(records, &text_of(json))?,
-                (Ok(json), ListColumn::Value | ListColumn::Warning) => {
-                    cells.text(records, &text_of(json))?
-                }
+                (Ok(json), ListColumn::Changed) => Cell::time(&text_of(json), notation),
+                (Ok(json), ListColumn::Value | ListColumn::Warning) => Cell::text(&text_of(json)),
             };
-            stamp.add(&Mark::Cell(heading, &text));
+            stamp.add(&Mark::Cell(heading, &cell.text));
+            row.push(cell);
 
             let is_stored = match column {
                 ListColumn::Field(field) => self.space.field(&field.name).is_some(),
@@ -218,15 +219,23 @@ impl<'a> ListWriter<'a> {
                 stamp.add(&Mark::Aside(heading));
             }
         }
-        cells.text(records, &stamp.0)?;
+        row.push(Cell::text(&stamp.0));
+        self.records.push(key, row, &mut self.size)?;
 
         for (field, sheet) in &mut self.lines {
-            match cell_in(ListColumn::Field(field)).json() {
-                Ok(json) => cells.lines(sheet, key, field, json)?,
-                Err(placeholder) => {
-                    cells.begin_row(sheet, key)?;
-                    cells.text(sheet, placeholder)?;
-                }
+            let cell = cell_in(ListColumn::Field(field));
+            let json = cell.json();
+            if let Err(placeholder) = json {
+                sheet.push(key, [Cell::text(placeholder)], &mut self.size)?;
+            }
+
+            let lines = serde_json::from_str::<Vec<Object<'_>>>(json.unwrap_or_default());
+            for line in lines.unwrap_or_default() {
+                let row = field.columns().iter().map(|column| {
+                    let json = line.get(&column.name).map_or("null", |value| value.get());
+                    Cell::of(column, json, notation)
+                });
+                sheet.push(key, row, &mut self.size)?;
             }
         }
         Ok(())
@@ -245,7 +254,7 @@ impl<'a> ListWriter<'a> {
             let warning = "This workbook is incomplete, so its sums can be wrong";
             sheet.grid.write_string(0, 0, warning)?;
             for gap in gaps {
-                self.cells.begin_row(&mut sheet, gap)?;
+                sheet.push(gap, [], &mut self.size)?;
             }
             sheets.insert(0, sheet);
         }
@@ -289,154 +298,111 @@ impl Sheet {
         grid.set_freeze_panes(1, 1)?;
 
         let bold = Format::new().set_bold();
-        let mut column = 0;
-        for heading in [KEY_HEADING.into()].into_iter().chain(headings) {
+        for (heading, column) in [KEY_HEADING.into()].into_iter().chain(headings).zip(0..) {
             grid.set_column_width(column, COLUMN_WIDTH)?;
             grid.write_string_with_format(0, column, heading, &bold)?;
-            column += 1;
         }
         Ok(Self {
             title,
             grid,
             row: 0,
-            column,
         })
     }
-}
 
-/// Each method that writes one cell returns the text with which an import reads it.
-impl Cells {
-    fn begin_row(&mut self, sheet: &mut Sheet, key: &str) -> Result<String, WorkbookError> {
-        sheet.row += 1;
-        sheet.column = 0;
-        self.text(sheet, key)
-    }
-
-    fn lines(
+    fn push(
         &mut self,
-        sheet: &mut Sheet,
         key: &str,
-        field: &Field,
-        json: &str,
+        cells: impl IntoIterator<Item = Cell>,
+        size: &mut Size,
     ) -> Result<(), WorkbookError> {
-        let lines: Vec<Object<'_>> = serde_json::from_str(json).unwrap_or_default();
-        for line in lines {
-            self.begin_row(sheet, key)?;
-            for column in field.columns() {
-                let value = line.get(&column.name).map_or("null", |value| value.get());
-                self.value(sheet, column, value)?;
+        let Self { grid, row, .. } = self;
+        *row += 1;
+        for (cell, column) in [Cell::text(key)].into_iter().chain(cells).zip(0..) {
+            size.cells += 1;
+            if let Some((number, pattern)) = cell.number {
+                let format = Format::new().set_num_format(pattern);
+                grid.write_number_with_format(*row, column, number, &format)?;
+            } else {
+                // This format keeps the cell text even after somebody has edited it.
+                let format = Format::new().set_num_format("@");
+                size.text_bytes += cell.text.len();
+                grid.write_string_with_format(*row, column, cell.text, &format)?;
             }
+        }
+
+        if size.cells > CELLS_MAX || size.text_bytes > TEXT_BYTES_MAX {
+            return Err(WorkbookError::TooLarge);
         }
         Ok(())
     }
+}
 
-    fn value(
-        &mut self,
-        sheet: &mut Sheet,
-        field: &Field,
-        json: &str,
-    ) -> Result<String, WorkbookError> {
+impl Cell {
+    fn of(field: &Field, json: &str, notation: &Notation) -> Self {
         let text = text_of(json);
-        match Form::of(&field.kind) {
-            Form::Integer => self.number(sheet, json, 0, "0"),
-            Form::Decimal(places) => self.number(sheet, json, places.unwrap_or(0), "#,##0"),
-            Form::Date if let Ok(day) = text.parse::<civil::Date>() => {
-                let midnight = day.to_datetime(civil::Time::midnight());
-                self.date(sheet, midnight, "yyyy-mm-dd", &text)
+        let typed = match Form::of(&field.kind) {
+            Form::Integer => Self::number(json, 0, "0"),
+            Form::Decimal(places) => Self::number(json, places.unwrap_or(0), "#,##0"),
+            Form::Date => text
+                .parse()
+                .ok()
+                .and_then(|day| Self::date(day, "yyyy-mm-dd")),
+            Form::Time => Some(Self::time(&text, notation)),
+            Form::Lines(_) => {
+                let lines = serde_json::from_str::<Vec<&RawValue>>(json).ok();
+                lines.and_then(|lines| Self::number(&lines.len().to_string(), 0, "0"))
             }
-            Form::Time => self.time(sheet, &text),
-            Form::Lines(_) if let Ok(lines) = serde_json::from_str::<Vec<&RawValue>>(json) => {
-                self.number(sheet, &lines.len().to_string(), 0, "0")
-            }
-            Form::Document if let Some(name) = name_of(json) => self.text(sheet, &name),
-            Form::Text
-            | Form::Choice(_)
-            | Form::Boolean
-            | Form::Date
-            | Form::Document
-            | Form::Lines(_) => {
-                let label = self.notation.label(field, &text).to_owned();
-                self.text(sheet, &label)
-            }
-        }
+            Form::Document => name_of(json).map(|name| Self::text(&name)),
+            Form::Text | Form::Choice(_) | Form::Boolean => None,
+        };
+        typed.unwrap_or_else(|| Self::text(notation.label(field, &text)))
     }
 
-    /// Writes a number with all its decimals, and `whole` as the pattern of the other digits.
-    fn number(
-        &mut self,
-        sheet: &mut Sheet,
-        json: &str,
-        places: u8,
-        whole: &str,
-    ) -> Result<String, WorkbookError> {
-        let digits = written_out(json, places).unwrap_or_default();
+    /// Shows a number with all its decimals, and `whole` as the pattern of the other digits.
+    fn number(json: &str, places: u8, whole: &str) -> Option<Self> {
+        let digits = written_out(json, places)?;
         let (start, fraction) = digits.split_once('.').unwrap_or((&digits, ""));
-        let count = start.trim_start_matches('-').len() + fraction.trim_end_matches('0').len();
-        let number = match digits.parse::<f64>() {
-            // Adding zero removes the sign of a negative zero.
-            Ok(number) if count <= DIGITS_MAX => number + 0.0,
-            Ok(_) | Err(_) => return self.text(sheet, &text_of(json)),
-        };
+        if start.trim_start_matches('-').len() + fraction.trim_end_matches('0').len() > DIGITS_MAX {
+            return None;
+        }
 
+        // Adding zero removes the sign of a negative zero.
+        let number = digits.parse::<f64>().ok()? + 0.0;
         let point = if fraction.is_empty() { "" } else { "." };
         let zeros = "0".repeat(fraction.len().min(DIGITS_MAX));
-        let format = Format::new().set_num_format([whole, point, &zeros].concat());
-        sheet
-            .grid
-            .write_number_with_format(sheet.row, sheet.column, number, &format)?;
-        self.end_cell(sheet, number.to_string())
+        Some(Self {
+            text: number.to_string(),
+            number: Some((number, [whole, point, &zeros].concat())),
+        })
     }
 
-    fn time(&mut self, sheet: &mut Sheet, stored: &str) -> Result<String, WorkbookError> {
-        match self.notation.on_clock(stored) {
-            Some(time) => self.date(sheet, time, "yyyy-mm-dd hh:mm:ss", stored),
-            None => self.text(sheet, stored),
-        }
+    fn time(stored: &str, notation: &Notation) -> Self {
+        let time = notation.on_clock(stored);
+        let typed = time.and_then(|time| Self::date(time, "yyyy-mm-dd hh:mm:ss"));
+        typed.unwrap_or_else(|| Self::text(stored))
     }
 
-    /// Writes a time to the second, or else the `stored` text.
-    fn date(
-        &mut self,
-        sheet: &mut Sheet,
-        time: civil::DateTime,
-        pattern: &str,
-        stored: &str,
-    ) -> Result<String, WorkbookError> {
+    /// Shows a time to the second, if a spreadsheet can hold it.
+    fn date(time: civil::DateTime, pattern: &str) -> Option<Self> {
         if time.date() < FIRST_DAY {
-            return self.text(sheet, stored);
+            return None;
         }
 
-        let day =
-            ExcelDateTime::from_ymd(time.year() as u16, time.month() as u8, time.day() as u8)?;
-        let serial = day.and_hms(time.hour() as u16, time.minute() as u8, time.second())?;
-        let format = Format::new().set_num_format(pattern);
-        sheet
-            .grid
-            .write_number_with_format(sheet.row, sheet.column, serial.to_excel(), &format)?;
-        self.end_cell(sheet, time.strftime("%FT%T").to_string())
+        let day = ExcelDateTime::from_ymd(time.year() as u16, time.month() as u8, time.day() as u8);
+        let serial = day
+            .ok()?
+            .and_hms(time.hour() as u16, time.minute() as u8, time.second());
+        Some(Self {
+            text: time.strftime("%FT%T").to_string(),
+            number: Some((serial.ok()?.to_excel(), pattern.into())),
+        })
     }
 
-    fn text(&mut self, sheet: &mut Sheet, text: &str) -> Result<String, WorkbookError> {
+    fn text(text: &str) -> Self {
         // One partner's long text must not prevent the export.
-        let mut cell = text.to_owned();
-        truncate(&mut cell);
-        self.text_bytes += cell.len();
-
-        // This format keeps the cell text even after somebody has edited it.
-        let format = Format::new().set_num_format("@");
-        sheet
-            .grid
-            .write_string_with_format(sheet.row, sheet.column, &cell, &format)?;
-        self.end_cell(sheet, cell)
-    }
-
-    fn end_cell(&mut self, sheet: &mut Sheet, text: String) -> Result<String, WorkbookError> {
-        sheet.column += 1;
-        self.count += 1;
-        if self.count > CELLS_MAX || self.text_bytes > TEXT_BYTES_MAX {
-            return Err(WorkbookError::TooLarge);
-        }
-        Ok(text)
+        let mut text = text.to_owned();
+        truncate(&mut text);
+        Self { text, number: None }
     }
 }
 
