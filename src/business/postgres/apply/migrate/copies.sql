@@ -14,14 +14,8 @@ CREATE TABLE consortium.copies (
     definitions text NOT NULL,
     PRIMARY KEY (owner, name)
 );
-CREATE VIEW consortium.tables AS
-    SELECT owner, name, schema_name, height,
-        CASE WHEN ARRAY[owner, split_part(owner, '/', 1)]
-                && (SELECT excepted FROM consortium.position) THEN 'excluded'
-            WHEN paused IS NOT NULL THEN 'paused' ELSE c.state END AS state,
-        coalesce(paused, detail) AS detail, fields
-    FROM consortium.sources LEFT JOIN consortium.copies c USING (owner)
-    WHERE name IS NOT NULL OR paused IS NOT NULL;
+-- current.sql gives it its columns.
+CREATE VIEW consortium.tables AS SELECT;
 
 -- The newest value of each changed row that cannot be written to its copy yet. `existed` says
 -- whether the copy has the row. The key is binary because an invalid one can contain a zero byte.

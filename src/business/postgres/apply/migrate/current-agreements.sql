@@ -1,5 +1,6 @@
--- Makes the views of agreements refuse a query unless they are current.
+-- The views of agreements, which refuse a query unless they are current.
 
+-- An expiry has no event.
 CREATE OR REPLACE VIEW ledger.agreements AS
     SELECT id,
         CASE WHEN state = 'open' AND deadline <= now() THEN 'expired' ELSE state END AS state,
@@ -8,6 +9,7 @@ CREATE OR REPLACE VIEW ledger.agreements AS
     FROM consortium.agreements
     WHERE (SELECT consortium.require_current(NULL, 'agreements'));
 
+-- Terms that cannot be shown get a row too, or they would pass a check that no row is unexpected.
 CREATE OR REPLACE VIEW ledger.agreement_changes AS
     SELECT a.id AS agreement, coalesce(number, 1) AS number,
         coalesce(operation, 'unknown') AS operation, c.key, c.value, c.raw, version,

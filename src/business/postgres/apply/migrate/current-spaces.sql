@@ -1,4 +1,4 @@
--- Adds the state `behind` to the spaces, and takes the values from the versions in breach.
+-- Defines the view of the spaces, and takes the values from the versions in breach.
 
 CREATE OR REPLACE VIEW ledger.spaces AS
     SELECT name, it ->> 'prefix' AS prefix,

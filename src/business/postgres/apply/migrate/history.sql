@@ -46,18 +46,6 @@ CREATE VIEW ledger.history_gaps AS
             AND it ->> 'condition' NOT IN ('missing', 'removed', 'excluded')) r(is_recorded)
     WHERE NOT is_recorded OR coalesce(it ->> 'missed_after_us', it ->> 'backfill') IS NOT NULL;
 
-CREATE OR REPLACE VIEW ledger.spaces AS
-    SELECT name, it ->> 'prefix' AS prefix,
-        CASE WHEN it ->> 'condition' = 'current' AND unstored IS NOT NULL THEN 'incomplete'
-            ELSE it ->> 'condition' END AS state,
-        greatest((s.state ->> 'height')::bigint, (it ->> 'height')::bigint) AS height,
-        ARRAY(SELECT jsonb_array_elements_text(it -> 'closed')) AS closed,
-        coalesce(it ->> 'fault', it ->> 'left_out', unstored, it -> 'backfill' ->> 'fault')
-            AS problem
-    FROM consortium.spaces s, jsonb_each(s.state -> 'tables') t(name, it),
-        LATERAL (SELECT min(fault) FROM consortium.wanted
-            WHERE space = name AND fault IS NOT NULL) w(unstored);
-
 -- The roles that can read the history must be able to see what it lacks.
 DO $$
 DECLARE

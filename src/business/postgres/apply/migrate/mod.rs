@@ -2,7 +2,8 @@
 //!
 //! A new database gets the basic objects from a `setup.sql`, and then takes the same steps as a
 //! restored dump of any age. Each step is recognised by an object that it creates, and not by a
-//! version number, because an operator can restore the schemas from different dumps.
+//! version number, because an operator can restore the schemas from different dumps. Only the last
+//! step that concerns a view defines it.
 
 mod fronts;
 
@@ -102,7 +103,7 @@ pub(super) async fn shared_tables(client: &Client) -> Result<(), Halt> {
         (Mark::Table("copies"), include_str!("copies.sql")),
         (
             Mark::Column("sources", "heard_at"),
-            include_str!("heard-at.sql"),
+            "ALTER TABLE consortium.sources ADD heard_at timestamptz",
         ),
         (Mark::Table("lost_history"), include_str!("restores.sql")),
         (
@@ -141,7 +142,7 @@ pub(super) async fn agreements(client: &Client) -> Result<bool, Halt> {
     let with_new_rows = [
         (
             Mark::Column("agreements", "title"),
-            include_str!("titles.sql"),
+            "ALTER TABLE consortium.agreements ADD title text",
         ),
         (
             Mark::Table("agreement_changes"),
@@ -150,8 +151,9 @@ pub(super) async fn agreements(client: &Client) -> Result<bool, Halt> {
     ];
     let needs_reload = run(client, &with_new_rows).await?;
 
-    let refuse = "(SELECT bool_and(pg_get_viewdef(name) LIKE '%require_current%')
-        FROM unnest('{ledger.agreements, ledger.agreement_changes}'::text[]) name)";
+    let refuse = "(SELECT count(*) = 2
+        FROM unnest('{ledger.agreements, ledger.agreement_changes}'::text[]) name
+        WHERE pg_get_viewdef(to_regclass(name)) LIKE '%require_current%')";
     let script = include_str!("current-agreements.sql");
     run(client, &[(Mark::Condition(refuse), script)]).await?;
     Ok(needs_reload)

@@ -106,16 +106,3 @@ CREATE FUNCTION consortium.fill_columns() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     RETURN jsonb_populate_record(NEW, consortium.typed_columns(NEW.value, TG_ARGV[0]::jsonb));
 END $$;
-
-CREATE OR REPLACE VIEW ledger.spaces AS
-    SELECT name, it ->> 'prefix' AS prefix,
-        CASE WHEN it ->> 'condition' = 'current' AND unstored IS NOT NULL THEN 'incomplete'
-            ELSE it ->> 'condition' END AS state,
-        greatest((s.state ->> 'height')::bigint, (it ->> 'height')::bigint) AS height,
-        ARRAY(SELECT jsonb_array_elements_text(it -> 'closed')) AS closed,
-        coalesce(it ->> 'fault', it ->> 'left_out', it ->> 'columns_fault', unstored,
-            it -> 'backfill' ->> 'fault', it ->> 'closed_problem', it ->> 'undeclared_problem')
-            AS problem
-    FROM consortium.spaces s, jsonb_each(s.state -> 'tables') t(name, it),
-        LATERAL (SELECT min(fault) FROM consortium.wanted
-            WHERE space = name AND fault IS NOT NULL) w(unstored);
