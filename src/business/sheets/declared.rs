@@ -80,20 +80,6 @@ pub(crate) fn fields_of<'a>(name: &[u8], options: &'a Options) -> &'a [Field] {
     }
 }
 
-/// Returns the note that says what the rulebook decides.
-pub(crate) fn note(options: &Options) -> Option<String> {
-    // Without flags, nothing else could give the fields.
-    if options.has_no_flags {
-        return None;
-    }
-
-    let name = &options.typed_space()?.name;
-    Some(match options.template() {
-        Some(key) => format!("the fields and the key {key} are those of {name} in the rulebook"),
-        None => format!("the fields are those of {name} in the rulebook"),
-    })
-}
-
 /// Returns whether a heading means a field, so that `Due date` means `due_date` and `dueDate`.
 pub fn means(heading: &str, field: &str) -> bool {
     let letters = |name: &str| field_name(name).replace([' ', '_', '-'], "");

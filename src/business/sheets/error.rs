@@ -97,10 +97,10 @@ pub enum Problem {
     #[error("this row may be a subtotal of other rows")]
     Subtotal { is_clear: bool },
     #[error(
-        "the rulebook gives no type to columns that need not be text: {}",
-        types(columns)
+        "the rulebook gives no type to cells such as {}, which need not be text",
+        shown(cell)
     )]
-    UnknownTypes { columns: Vec<(String, Kind)> },
+    UnknownTypes { cell: String, types: String },
     #[error(
         "{} has no offset, and the rulebook's time zone is not UTC",
         shown(cell)
@@ -273,12 +273,9 @@ impl Problem {
                 ),
                 "choose its column, give it a value, or choose to update only the file's columns",
             ),
-            Self::UnknownTypes { columns } => either(
-                &format!(
-                    "add --types \"{}\", with `text` for any that must stay as written",
-                    types(columns)
-                ),
-                "choose their types",
+            Self::UnknownTypes { types, .. } => either(
+                &format!("add --types {types:?}, with `text` for any that must stay as written"),
+                &format!("choose the types of their columns, such as {types:?}"),
             ),
             Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
             Self::ForeignColumn { .. } => {
@@ -362,7 +359,8 @@ impl Problem {
         }
     }
 
-    pub(crate) fn at(self, line: u64) -> Error {
+    /// Adds the line of the row.
+    pub fn at(self, line: u64) -> Error {
         Error {
             line: Some(line),
             ..self.into()
@@ -416,13 +414,6 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
-
-fn types(columns: &[(String, Kind)]) -> String {
-    let pairs = columns
-        .iter()
-        .map(|(name, kind)| format!("{}={kind}", name.escape_debug()));
-    Vec::from_iter(pairs).join(",")
-}
 
 /// Quotes text from the file, so that it cannot pass for a part of the message.
 pub(crate) fn shown(text: &str) -> String {

@@ -116,7 +116,8 @@ impl Findings {
             return Err(Problem::SwallowedRows { column }.at(line));
         }
 
-        let mut open = Vec::new();
+        let mut types = Vec::new();
+        let mut example = None;
         for (column, evidence) in columns.all.iter().zip(&self.evidence) {
             let is_text = column.kind == Kind::Text && !column.is_confirmed;
             if column.is_key && is_text && evidence.has_float_ids() {
@@ -124,19 +125,18 @@ impl Findings {
                 let cell = evidence.example.clone();
                 return Err(Problem::FloatKey { column, cell }.into());
             }
-            if is_open(column) {
-                open.extend(
-                    evidence
-                        .other_kind()
-                        .map(|kind| (column.name.clone(), kind)),
-                );
+            if is_open(column)
+                && let Some(kind) = evidence.other_kind()
+            {
+                types.push(format!("{}={kind}", column.name));
+                example = example.or(Some(evidence.example.clone()));
             }
         }
 
-        if open.is_empty() {
-            return Ok(());
-        }
-        Err(Problem::UnknownTypes { columns: open }.into())
+        let types = types.join(",");
+        example.map_or(Ok(()), |cell| {
+            Err(Problem::UnknownTypes { cell, types }.into())
+        })
     }
 
     /// Returns why `row` is skipped, if it is.

@@ -40,51 +40,71 @@ pub(crate) struct Header {
     pub(crate) is_certain: bool,
 }
 
-/// A row at the start of a file.
+/// A row that may be the header.
 struct Candidate {
-    line: u64,
+    row: Row,
     /// The number of its cells that are known headings, and of those that are not empty.
     known: usize,
     filled: usize,
     has_figure: bool,
 }
 
-/// The rows that are searched for the header, as one separator splits them.
-struct Start {
-    separator: Option<u8>,
-    rows: Vec<Candidate>,
-    /// The index of the most likely header, and its cells.
-    best: usize,
-    cells: Vec<String>,
-    /// The most cells of any row.
-    width: usize,
-    /// What has ended the search. A sample can end within a row, so this need not be a mistake.
-    error: Option<Error>,
-}
+/// Returns the first rows. A sample can end within a row, so only an error in the first one counts.
+fn candidates(rows: &mut impl Rows, options: &Options) -> Result<Vec<Candidate>, Error> {
+    let is_figure = |cell: &str| {
+        is_amount(cell) || cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic)
+    };
+    let stated_line = options.layout.header_row.filter(|line| *line > 0);
 
-impl Candidate {
-    fn of(row: &Row, options: &Options) -> Self {
-        let is_figure = |cell: &str| {
-            is_amount(cell)
-                || cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic)
-        };
-        Self {
-            line: row.line,
-            known: count_known(row, options),
-            filled: row.filled().count(),
-            has_figure: row.filled().any(is_figure),
+    let mut found = Vec::new();
+    let mut row = Row::default();
+    while found.len() < HEADER_ROWS_MAX {
+        match rows.advance(&mut row) {
+            Ok(true) if stated_line > Some(row.line) => {}
+            Ok(true) if stated_line.is_none_or(|line| line == row.line) => {
+                let has_figure = row.filled().any(is_figure);
+                let filled = row.filled().count();
+                found.push(Candidate {
+                    known: count_known(&row, options),
+                    filled,
+                    has_figure,
+                    row: std::mem::take(&mut row),
+                });
+            }
+            Err(error) if found.is_empty() => return Err(error),
+            Ok(_) | Err(_) => break,
         }
     }
+    Ok(found)
+}
 
-    fn rank(&self) -> (usize, bool, usize) {
+fn best_of(rows: &[Candidate]) -> Option<&Candidate> {
+    rows.iter().min_by_key(|row| {
         // A row of data can be wider than the header, and have a heading in one of its cells.
-        let width = match self.known {
-            0 => self.filled,
-            _ => self.filled.min(TITLE_CELLS_MAX + 1),
+        let width = match row.known {
+            0 => row.filled,
+            _ => row.filled.min(TITLE_CELLS_MAX + 1),
         };
-        let is_title = self.known == 0 && self.filled == 1;
-        (self.known, !self.has_figure && !is_title, width)
+        let is_title = row.known == 0 && row.filled == 1;
+        Reverse((row.known, !row.has_figure && !is_title, width))
+    })
+}
+
+/// Says how well the separator that gives these `rows` fits. A wrong one ignores quotes, so it
+/// could find a table that somebody has hidden in a cell, but not above the real header.
+fn rank(rows: &[Candidate], options: &Options) -> Option<(usize, Reverse<u64>, usize)> {
+    let best = best_of(rows)?;
+    if best.known == 0 || options.layout.header_row == Some(0) {
+        let split_rows = rows.iter().filter(|row| row.filled > 1);
+        return Some((0, Reverse(0), split_rows.count()));
     }
+    let first = rows.iter().find(|other| other.known == best.known)?;
+    Some((best.known, Reverse(first.row.line), best.filled))
+}
+
+fn width_of(rows: &[Candidate]) -> usize {
+    let widths = rows.iter().map(|candidate| candidate.row.cell_count());
+    widths.fold(0, usize::max)
 }
 
 fn count_known(row: &Row, options: &Options) -> usize {
@@ -125,116 +145,67 @@ fn is_same_heading(left: &str, right: &str) -> bool {
     letters(left).eq(letters(right))
 }
 
-impl Start {
-    fn read(rows: &mut impl Rows, separator: Option<u8>, options: &Options) -> Self {
-        let mut start = Self {
-            separator,
-            rows: Vec::new(),
-            best: 0,
-            cells: Vec::new(),
-            width: 0,
-            error: None,
-        };
-
-        let stated_line = options.layout.header_row.filter(|line| *line > 0);
-        let mut row = Row::default();
-        while start.rows.len() < HEADER_ROWS_MAX {
-            match rows.advance(&mut row) {
-                Ok(true) if stated_line.is_none_or(|line| line == row.line) => {}
-                Ok(true) if stated_line > Some(row.line) => continue,
-                ended => {
-                    start.error = ended.err();
-                    break;
-                }
-            }
-
-            let candidate = Candidate::of(&row, options);
-            let best = start.rows.get(start.best);
-            if best.is_none_or(|best| candidate.rank() > best.rank()) {
-                start.best = start.rows.len();
-                start.cells = row.cells().map(str::to_owned).collect();
-            }
-            start.width = start.width.max(row.cell_count());
-            start.rows.push(candidate);
-        }
-        start
-    }
-
-    /// Says how well the separator fits. A wrong one ignores quotes, so it could find a table that
-    /// somebody has hidden in a cell, but not above the real header.
-    fn rank(&self, options: &Options) -> Option<(usize, Reverse<u64>, usize)> {
-        let best = self.rows.get(self.best)?;
-        if best.known == 0 || options.layout.header_row == Some(0) {
-            let split_rows = self.rows.iter().filter(|row| row.filled > 1);
-            return Some((0, Reverse(0), split_rows.count()));
-        }
-        let first = self.rows.iter().find(|row| row.known == best.known)?;
-        Some((best.known, Reverse(first.line), best.filled))
-    }
-
-    fn into_header(self, options: &Options) -> Result<Header, Error> {
-        let stated_line = options.layout.header_row;
-        let Some(best) = self.rows.get(self.best) else {
-            return Err(match (self.error, stated_line) {
-                (Some(error), _) => error,
-                (None, Some(line @ 1..)) => invalid(format!("line {line} has no header")),
-                (None, Some(0) | None) => Problem::Empty.into(),
-            });
-        };
-        let mut header = Header {
-            separator: self.separator,
-            line: stated_line.unwrap_or(best.line),
-            cells: self.cells,
-            is_certain: stated_line.is_some() || best.known > 0 && !best.has_figure,
-        };
-
-        // Excel can add thousands of empty columns.
-        while header.cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
-        if header.line == 0 {
-            header.cells = vec![String::new(); self.width];
-        }
-        let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
-        if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
-            return Err(Problem::LargeHeader.at(best.line));
-        }
-        if stated_line.is_some() {
-            return Ok(header);
-        }
-
-        if best.known == 0 && best.has_figure {
-            return Err(Problem::NoHeader.at(self.rows[0].line));
-        }
-        let can_be_title = best.filled <= TITLE_CELLS_MAX && options.layout.lines.is_none();
-        let is_data = |row: &&Candidate| row.has_figure && row.filled == best.filled;
-        match self.rows[..self.best].iter().find(is_data) {
-            Some(row) if !can_be_title => {
-                let header_line = header.line;
-                Err(Problem::DataAboveHeader { header_line }.at(row.line))
-            }
-            Some(_) | None => Ok(header),
-        }
-    }
-}
-
 impl Header {
     /// Returns the header of a CSV file that starts with `sample`.
     pub(crate) fn of_text(sample: &str, options: &Options) -> Result<Self, Error> {
         let starts = SEPARATORS.into_iter().map(|separator| {
             let text = Text::new(sample.as_bytes(), Encoding::default());
-            Start::read(&mut Csv::new(text, separator), Some(separator), options)
+            (
+                separator,
+                candidates(&mut Csv::new(text, separator), options),
+            )
         });
 
         // A single column fits every separator, and then the layout's or the usual one applies.
         let usual = options.layout.separator.unwrap_or(',');
-        let best = starts.min_by_key(|start| {
-            let is_usual = start.width == 1 && start.separator.map(char::from) == Some(usual);
-            Reverse((start.rank(options), is_usual))
+        let best = starts.min_by_key(|(separator, found)| {
+            let found = found.as_deref().unwrap_or_default();
+            let is_usual = width_of(found) == 1 && char::from(*separator) == usual;
+            Reverse((rank(found, options), is_usual))
         });
-        best.expect("there are separators").into_header(options)
+        let (separator, found) = best.expect("there are separators");
+        Self::among(&found?, Some(separator), options)
     }
 
     pub(crate) fn of_sheet(rows: &mut impl Rows, options: &Options) -> Result<Self, Error> {
-        Start::read(rows, None, options).into_header(options)
+        Self::among(&candidates(rows, options)?, None, options)
+    }
+
+    fn among(rows: &[Candidate], separator: Option<u8>, options: &Options) -> Result<Self, Error> {
+        let stated_line = options.layout.header_row;
+        let best = best_of(rows).ok_or_else(|| match stated_line {
+            Some(line @ 1..) => invalid(format!("line {line} has no header")),
+            Some(0) | None => Problem::Empty.into(),
+        })?;
+        let line = stated_line.unwrap_or(best.row.line);
+
+        // Excel can add thousands of empty columns.
+        let mut cells = Vec::from_iter(best.row.cells().map(str::to_owned));
+        while cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
+        if line == 0 {
+            cells = vec![String::new(); width_of(rows)];
+        }
+        if cells.len() > COLUMNS_MAX || cells.iter().any(|cell| cell.len() > HEADING_BYTES_MAX) {
+            return Err(Problem::LargeHeader.at(best.row.line));
+        }
+
+        if stated_line.is_none() && best.known == 0 && best.has_figure {
+            return Err(Problem::NoHeader.at(rows[0].row.line));
+        }
+        let can_be_title = best.filled <= TITLE_CELLS_MAX && options.layout.lines.is_none();
+        let mut above = rows.iter().take_while(|other| other.row.line < line);
+        if !can_be_title
+            && let Some(data) = above.find(|other| other.has_figure && other.filled == best.filled)
+        {
+            return Err(Problem::DataAboveHeader { header_line: line }.at(data.row.line));
+        }
+
+        Ok(Self {
+            separator,
+            line,
+            cells,
+            is_certain: stated_line.is_some() || best.known > 0 && !best.has_figure,
+        })
     }
 
     /// Fails unless the headings are those of `columns`, in the same order.

@@ -1,9 +1,8 @@
 //! Converts between the ledger's entries and the files that people exchange with spreadsheets.
 //!
 //! A [`Reader`] turns each row of a workbook, a CSV file or JSON Lines into a key and a JSON value,
-//! and a [`Writer`] writes CSV that a spreadsheet never evaluates. A [`Spool`] and a [`Sorter`]
-//! hold the entries of an import in temporary files while they are checked. `docs/use/import.md`
-//! and `docs/use/export.md` are the guides.
+//! and a [`Writer`] writes CSV that a spreadsheet never evaluates. `docs/use/import.md` and
+//! `docs/use/export.md` are the guides.
 //!
 //! A [`Notation`] says how every value is shown and read, here and at a desk.
 //! A [`Preview`] proposes a [`Layout`] for a table, and the reader reads only by that layout.
@@ -13,8 +12,7 @@
 //!   `every_row_is_read_refused_or_skipped`.
 //! - A cell that could mean two things is an error, because a write to the ledger is permanent.
 //!   Tested by `a_mistake_is_reported_with_its_line_and_a_next_step`.
-//! - The rows of a text file are not collected in memory. Only the sorter's buffers grow with their
-//!   number, by 4 KiB for every 8 MiB of keys. Enforced by `Reader`, `Spool` and `Sorter`.
+//! - The rows of a text file are not collected in memory. Enforced by `Reader`.
 //! - Reading an export gives the values that were exported, unless a cell was truncated. Tested by
 //!   `importing_an_export_gives_the_same_values`.
 
@@ -45,8 +43,6 @@ mod reader;
 mod record;
 mod row;
 mod skip;
-mod sorter;
-mod spool;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -72,8 +68,6 @@ pub use self::options::{Options, Totals};
 pub use self::preview::Preview;
 pub use self::reader::{Entry, Reader};
 pub use self::skip::Skipped;
-pub use self::sorter::{Sorted, Sorter};
-pub use self::spool::{Spool, Spooled};
 pub use self::text::Encoding;
 pub use self::time::Zone;
 pub use self::workbook::{Fault, unpack_if_child};

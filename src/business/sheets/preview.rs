@@ -8,22 +8,17 @@ use crate::export::Export;
 use crate::findings::Findings;
 use crate::header::Header;
 use crate::lines::{self, Lines};
+use crate::reader::{Format, Ordinary};
 use crate::table::{Source, Table};
 use crate::text::Text;
 use crate::workbook::{self, Sheet};
-use crate::{Layout, Options, corrections, declared};
+use crate::{Layout, Options, corrections};
 
 /// A file with its proposed layout, which need not give valid records yet.
 pub struct Preview<R> {
-    pub(crate) content: Content<R>,
+    pub(crate) format: Format<R>,
     pub(crate) options: Options,
     pub(crate) notes: Vec<String>,
-}
-
-pub(crate) enum Content<R> {
-    Lines(Box<Lines<R>>),
-    Export(Table<R>, Box<Export>),
-    Table(Table<R>, Findings),
 }
 
 impl<R: Read + Seek> Preview<R> {
@@ -35,11 +30,11 @@ impl<R: Read + Seek> Preview<R> {
     pub fn of(input: R, mut options: Options) -> Result<Self, Error> {
         options.utc_offset = options.layout.utc_offset.clone().or(options.utc_offset);
 
-        let mut notes = Vec::from_iter(declared::note(&options));
-        let content = Content::of(input, &mut options, &mut notes)?;
-        if !matches!(content, Content::Table(..)) && !options.has_no_flags {
+        let mut notes = Vec::new();
+        let format = Format::of(input, &mut options, &mut notes)?;
+        if !matches!(format, Format::Ordinary(..)) && !options.has_no_flags {
             let layout = &options.layout;
-            let is_json = matches!(content, Content::Lines(_));
+            let is_json = matches!(format, Format::Lines(_));
             for (flag, is_unused) in [
                 ("--types", !options.types.is_empty()),
                 ("--totals", options.totals.is_some()),
@@ -55,7 +50,7 @@ impl<R: Read + Seek> Preview<R> {
             }
         }
         Ok(Self {
-            content,
+            format,
             options,
             notes,
         })
@@ -68,15 +63,15 @@ impl<R: Read + Seek> Preview<R> {
 
     /// Returns one cell of each of the layout's columns.
     pub fn examples(&self) -> Vec<String> {
-        let Content::Table(_, findings) = &self.content else {
+        let Format::Ordinary(_, ordinary) = &self.format else {
             return Vec::new();
         };
-        let columns = findings.evidence.iter();
+        let columns = ordinary.findings.evidence.iter();
         columns.map(|column| column.example.clone()).collect()
     }
 }
 
-impl<R: Read + Seek> Content<R> {
+impl<R: Read + Seek> Format<R> {
     fn of(mut input: R, options: &mut Options, notes: &mut Vec<String>) -> Result<Self, Error> {
         if workbook::recognise(&mut input)? {
             let mut sheet = Sheet::of(input, options, notes)?;
@@ -112,6 +107,9 @@ impl<R: Read + Seek> Content<R> {
         let is_new_layout = options.layout.columns.is_empty();
         options.layout = corrections::apply(&table.header, options)?;
         let (findings, table) = Findings::of(table, is_new_layout, options)?;
-        Ok(Self::Table(table, findings))
+        Ok(Self::Ordinary(
+            table,
+            Box::new(Ordinary::new(findings, options)),
+        ))
     }
 }

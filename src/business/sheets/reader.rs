@@ -2,6 +2,9 @@
 
 use std::io::{Read, Seek};
 
+use serde::{Deserialize, Serialize};
+use serde_with::{Bytes, serde_as};
+
 use crate::column::Kind;
 use crate::columns::{self, Columns};
 use crate::declared;
@@ -11,23 +14,26 @@ use crate::findings::Findings;
 use crate::header::Header;
 use crate::lines::Lines;
 use crate::options::{KEY_JOINT, Options};
-use crate::preview::{Content, Preview};
+use crate::preview::Preview;
 use crate::record::{self, Record};
 use crate::row::Row;
 use crate::skip::Skipped;
 use crate::table::Table;
 
 /// One row as a key and a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[serde_as]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The line on which the row starts, or its number in a sheet, counted from 1.
     pub line: u64,
     /// The key, with its prefix. It is only the prefix if the rulebook has yet to fill in a part.
+    #[serde_as(as = "Bytes")]
     pub key: Vec<u8>,
     /// The key as the file spells it, if that looks like `key` but differs from it, for example
-    /// because an accent is stored apart from its letter. A [`Spool`](crate::Spool) drops it.
+    /// because an accent is stored apart from its letter.
     pub written_key: Option<Vec<u8>>,
     /// A JSON object, or whatever value an export contains.
+    #[serde_as(as = "Bytes")]
     pub value: Vec<u8>,
     /// The row of an export without the declared types, if that differs from `value`. A record
     /// that is older than its fields has this value, and must not change unless it was edited.
@@ -52,17 +58,17 @@ pub struct Reader<R> {
     row: Row,
 }
 
-enum Format<R> {
+pub(crate) enum Format<R> {
     Lines(Box<Lines<R>>),
     Export(Table<R>, Box<Export>),
     Ordinary(Table<R>, Box<Ordinary>),
 }
 
 /// A table that is read by a layout.
-struct Ordinary {
+pub(crate) struct Ordinary {
     columns: Columns,
     constants: Vec<u8>,
-    findings: Findings,
+    pub(crate) findings: Findings,
     /// The record of which the rows are lines. It is dropped if one of them is refused.
     record: Option<Record>,
 }
@@ -87,19 +93,16 @@ impl<R: Read + Seek> Reader<R> {
     /// Fails if the layout does not give the key and the fields that the rulebook declares.
     pub fn new(preview: Preview<R>) -> Result<Self, Error> {
         let Preview {
-            content,
+            mut format,
             options,
             mut notes,
         } = preview;
-        let format = match content {
-            Content::Lines(lines) => Format::Lines(lines),
-            Content::Export(table, export) => Format::Export(table, export),
-            Content::Table(table, findings) => {
-                let ordinary = Ordinary::new(&table.header, findings, &options)?;
-                notes.extend(ordinary.note_on_times(&options));
-                Format::Ordinary(table, Box::new(ordinary))
-            }
-        };
+        if let Format::Ordinary(table, ordinary) = &mut format {
+            ordinary.columns.check(&table.header, &options)?;
+            ordinary.findings.check(&ordinary.columns)?;
+            ordinary.constants = columns::constants(&options)?;
+            notes.extend(ordinary.note_on_times(&options));
+        }
         Ok(Self {
             format: Some(format),
             options,
@@ -215,17 +218,13 @@ impl<R: Read> Iterator for Reader<R> {
 }
 
 impl Ordinary {
-    fn new(header: &Header, findings: Findings, options: &Options) -> Result<Self, Error> {
-        let columns = Columns::new(options);
-        columns.check(header, options)?;
-        findings.check(&columns)?;
-
-        Ok(Self {
-            constants: columns::constants(options)?,
+    pub(crate) fn new(findings: Findings, options: &Options) -> Self {
+        Self {
+            columns: Columns::new(options),
+            constants: Vec::new(),
             findings,
             record: options.layout.lines.is_some().then(Record::default),
-            columns,
-        })
+        }
     }
 
     fn note_on_times(&self, options: &Options) -> Option<String> {
@@ -237,12 +236,7 @@ impl Ordinary {
             return None;
         }
 
-        let advice = if options.has_no_flags {
-            ""
-        } else {
-            ". If they are local times, add --utc-offset"
-        };
-        Some(format!("times are read as UTC{advice}"))
+        Some("times are read as UTC, because no other zone is given".into())
     }
 
     /// Converts `row`, unless it is skipped or becomes a line.
@@ -327,12 +321,8 @@ impl Entry {
         Self {
             line,
             key,
-            written_key: None,
             value,
-            untyped_value: None,
-            exported_version: None,
-            hidden_fields: Vec::new(),
-            edit: None,
+            ..Self::default()
         }
     }
 }

@@ -173,12 +173,9 @@ impl Desk {
 
         for (row, decision) in rows.iter().zip(&decisions) {
             if let Some(message) = obstacle(decision) {
-                let key = short_key(space, &row.key);
                 problems.push(RowProblem {
-                    line: Some(row.line),
-                    key: Some(key),
-                    message,
-                    ..RowProblem::default()
+                    key: Some(short_key(space, &row.key)),
+                    ..row_problem(row.line, message)
                 });
             }
         }
@@ -192,7 +189,13 @@ impl Desk {
         }
 
         let terms = joined(&batches);
-        problems.extend(self.lack_of_approval(&terms, caller, &book).await?);
+        match self.require_one_person(&terms, caller, &book).await {
+            Err(problem) if problem.code == Code::NeedsApproval => {
+                let message = "two people must approve these rows, so they must be proposed";
+                problems.push(row_problem(None, message));
+            }
+            checked => checked?,
+        }
 
         let mut agreement = None;
         if lacks_only_signatures && !problems.is_empty() {
@@ -208,13 +211,7 @@ impl Desk {
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
                 Err(Problem { message, .. }) => {
                     let message = format!("the rows cannot form one agreement: {message}");
-                    problems.insert(
-                        0,
-                        RowProblem {
-                            message,
-                            ..RowProblem::default()
-                        },
-                    );
+                    problems.insert(0, row_problem(None, message));
                 }
             }
         }
@@ -306,23 +303,6 @@ impl Desk {
             }
         }
         Ok(values)
-    }
-
-    /// Returns a problem if the rows together need two people.
-    async fn lack_of_approval(
-        &self,
-        terms: &Update,
-        caller: &Caller,
-        book: &Book,
-    ) -> Result<Option<RowProblem>, Problem> {
-        match self.require_one_person(terms, caller, book).await {
-            Ok(()) => Ok(None),
-            Err(problem) if problem.code == Code::NeedsApproval => Ok(Some(RowProblem {
-                message: "two people must approve these rows, so they must be proposed".into(),
-                ..RowProblem::default()
-            })),
-            Err(problem) => Err(problem),
-        }
     }
 
     /// Decides about each row, and tries the writes. It does not read the keys that are missing
@@ -511,11 +491,7 @@ async fn with_keys(
             },
         };
 
-        problems.push(RowProblem {
-            line: Some(row.line),
-            message,
-            ..RowProblem::default()
-        });
+        problems.push(row_problem(row.line, message));
     }
 
     problems.sort_by_key(|problem| problem.line);
@@ -628,6 +604,14 @@ fn new_readers(decisions: &[Decision], own: &str) -> Vec<NewReader> {
     shown
 }
 
+fn row_problem(line: impl Into<Option<u64>>, message: impl ToString) -> RowProblem {
+    RowProblem {
+        line: line.into(),
+        message: message.to_string(),
+        ..RowProblem::default()
+    }
+}
+
 fn with_advice(what: &str, problem: &consortium_sheets::Problem) -> String {
     format!("{what}. To fix this, {}.", problem.advice(false))
 }
@@ -664,11 +648,9 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
     for found in reader.by_ref() {
         let problem = match found {
             // An export has whole keys, which can lie in a space that the caller may not write.
-            Ok(row) if !row.key.starts_with(&space.prefix) => RowProblem {
-                line: Some(row.line),
-                message: format!("the key is not in '{}'", space.name),
-                ..RowProblem::default()
-            },
+            Ok(row) if !row.key.starts_with(&space.prefix) => {
+                row_problem(row.line, format!("the key is not in '{}'", space.name))
+            }
             Ok(row) => {
                 bytes += row.key.len() + row.value.len();
                 rows.push(row);
@@ -760,11 +742,10 @@ fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> RowProbl
     }
 
     let is_named = |row: &&Entry| place.key.as_ref() == Some(&short_key(space, &row.key));
+    let line = rows.iter().find(is_named).map(|row| row.line);
     RowProblem {
-        line: rows.iter().find(is_named).map(|row| row.line),
         key: place.key,
         field: place.field,
-        message: problem.message,
-        ..RowProblem::default()
+        ..row_problem(line, problem.message)
     }
 }

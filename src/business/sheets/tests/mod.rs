@@ -10,7 +10,7 @@ use std::io::Cursor;
 
 use consortium_rulebook::Rulebook;
 
-use crate::{Entry, Layout, Options, Reader, Spool, Totals};
+use crate::{Entry, Layout, Options, Reader, Totals};
 
 const RULEBOOK: &str = "
 edition = 2
@@ -313,27 +313,4 @@ fn json_lines_keep_their_digits_and_their_names() {
     assert_fails(&read(line, "omit=d"), "no row has a field named \"d\"");
     assert_fails(&read(r#"{"id":101.0}"#, ""), "with a fraction");
     assert!(notes(line, "locale=de-DE").contains("--locale changes no value"));
-}
-
-#[test]
-fn a_spool_returns_its_entries_with_their_marks() {
-    let entry = |line: u64| Entry {
-        line,
-        key: line.to_string().into(),
-        written_key: None,
-        value: vec![7; 400 * line as usize],
-        untyped_value: (line == 1).then(|| vec![8; 3]),
-        exported_version: line.checked_sub(1),
-        edit: None,
-        hidden_fields: vec!["total".into(); line as usize % 3],
-    };
-    let mut spool = Spool::new().expect("a temporary file");
-    let offsets = [0, 1, 2].map(|line| spool.push(&entry(line)).expect("room"));
-    spool.flush().expect("room");
-    spool.mark(offsets[1], 9).expect("room");
-    assert_eq!(spool.get(offsets[2]).expect("readable").entry, entry(2));
-    let all = spool.iter().map(|it| it.expect("readable"));
-    let all = Vec::from_iter(all.map(|it| (it.offset, it.mark, it.entry)));
-    let want = [0, 1, 2].map(|n| (offsets[n], [0, 9, 0][n], entry(n as u64)));
-    assert_eq!(all, want);
 }

@@ -15,11 +15,8 @@ const UNPACKED_BYTES_MAX: u128 = 512 << 20;
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) has_hidden_cells: bool,
-    /// Whether the workbook asks to be calculated when it is opened, or was saved by SheetJS as
-    /// `.ods`, which has no such request.
+    /// Whether the workbook asks to be calculated when it is opened.
     pub(super) wants_calculation: bool,
-    /// Whether some formula of an `.xlsx` workbook fills several cells.
-    pub(super) has_arrays: bool,
 }
 
 pub(super) fn scan(zip: &mut ZipArchive<impl Read + Seek>) -> Result<Contents, Fault> {
@@ -38,24 +35,15 @@ pub(super) fn scan(zip: &mut ZipArchive<impl Read + Seek>) -> Result<Contents, F
 }
 
 impl Contents {
-    /// Reads `part` for as long as it is XML, and accepts at least what `calamine` does.
+    /// Reads `part` for as long as it is XML.
     fn scan(&mut self, part: impl BufRead) {
         let mut xml = quick_xml::Reader::from_reader(part);
-        xml.config_mut().check_end_names = false;
-        xml.config_mut().allow_unmatched_ends = true;
-
         let mut buffer = Vec::new();
-        let mut is_generator = false;
         while let Ok(event) = xml.read_event_into(&mut buffer) {
             if let Event::Start(element) | Event::Empty(element) = &event {
                 self.add(element);
-                let name = element.name();
-                let name: &str = name.as_ref();
-                is_generator = name == "meta:generator";
             } else if event == Event::Eof {
                 return;
-            } else if is_generator {
-                self.wants_calculation |= event.starts_with("SheetJS");
             }
             buffer.clear();
         }
@@ -69,10 +57,6 @@ impl Contents {
 
         match element.local_name().as_ref() {
             "calcPr" => self.wants_calculation |= has("fullCalcOnLoad", ["1", "true"]),
-            "f" if has("t", ["array", "dataTable"]) => {
-                let range = element.try_get_attribute("ref").ok().flatten();
-                self.has_arrays |= range.is_some_and(|range| range.value.contains(':'));
-            }
             "row" | "col" => self.has_hidden_cells |= has("hidden", ["1", "true"]),
             "table-row" | "table-column" => {
                 self.has_hidden_cells |= has("table:visibility", ["collapse", "filter"]);

@@ -11,8 +11,7 @@ const DAYS_MAX: f64 = 2_958_466.0;
 /// The smallest number with more than [`DIGITS_MAX`] digits.
 const LONG_MIN: f64 = 1e15;
 
-/// A cell that is not empty.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Cell {
     pub(super) text: String,
     pub(super) origin: Origin,
@@ -29,15 +28,9 @@ impl Cell {
         }
     }
 
-    pub(super) fn uncalculated() -> Self {
-        Self::new("=", Origin::Uncalculated)
-    }
-
-    /// Converts `data`, unless it is empty.
-    pub(super) fn of(data: Data) -> Option<Self> {
-        Some(match data {
-            Data::Empty => return None,
-            Data::String(text) if text.is_empty() => return None,
+    pub(super) fn of(data: Data) -> Self {
+        match data {
+            Data::Empty => Self::default(),
             Data::String(text) => Self::new(text, Origin::Text),
             Data::Bool(value) => Self::new(value.to_string(), Origin::Bare),
             Data::Int(value) => Self::new(value.to_string(), Origin::Number),
@@ -49,7 +42,7 @@ impl Cell {
             }
             Data::DurationIso(text) => Self::new(clock_of(&text).unwrap_or(text), Origin::Text),
             Data::Error(error) => Self::new(error.to_string(), Origin::Failed),
-        })
+        }
     }
 
     /// Keeps the 15 digits that a spreadsheet shows, so that 0.1 + 0.2 is 0.3.

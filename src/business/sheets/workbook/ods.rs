@@ -13,7 +13,7 @@ use quick_xml::events::{BytesStart, Event};
 
 use super::archive::Contents;
 use super::cell::Cell;
-use super::formulas::{Formulas, is_subtotal};
+use super::formulas::Formulas;
 use super::sheet::{Builder, Output};
 use super::{Fault, choose, damaged, format};
 use crate::row::Origin;
@@ -48,11 +48,16 @@ pub(super) fn read(
     let table = tables.swap_remove(index);
 
     let mut builder = Builder::new(table.merged, output);
-    for (rows, cells) in table.rows {
-        for row in rows.clone() {
+    for (rows, mut cells) in table.rows {
+        for (columns, cell) in &mut cells {
+            *cell = table
+                .formulas
+                .mark((rows.start, columns.start), cell.clone(), contents);
+        }
+        // Empty cells cost no output, so nothing else would bound their repetitions.
+        cells.retain(|(_, cell)| !cell.text.is_empty());
+        for row in rows.take_while(|_| !cells.is_empty()) {
             for (columns, cell) in &cells {
-                let first = (rows.start, columns.start);
-                let cell = table.formulas.mark(first, cell.clone(), contents);
                 for column in columns.clone() {
                     builder.push((row, column), cell.clone())?;
                 }
@@ -127,15 +132,12 @@ impl Table {
     ) -> Result<(), Fault> {
         let start = (rows.start, columns.start);
         let formula = attribute(element, "table:formula")?;
-        let cell = match value_of(element, shown)? {
-            Some(cell) => cell,
-            None if formula.is_some() => Cell::uncalculated(),
-            None => return Ok(()),
-        };
-        if let Some(formula) = formula {
-            self.formulas
-                .add(start, cell.text == "0", is_subtotal(&formula));
+        let cell = value_of(element, shown)?;
+        if let Some(formula) = &formula {
+            self.formulas.add(start, formula, cell.as_ref());
         }
+        let cell = cell.unwrap_or_default();
+        let is_empty = cell.text.is_empty() && formula.is_none();
 
         let last_row = span(rows.start, element, "table:number-rows-spanned")?.end - 1;
         let last_column = span(columns.start, element, "table:number-columns-spanned")?.end - 1;
@@ -145,7 +147,7 @@ impl Table {
         }
 
         match self.rows.last_mut() {
-            _ if cell.text.is_empty() => {}
+            _ if is_empty => {}
             Some((last, cells)) if *last == rows => cells.push((columns, cell)),
             Some(_) | None => self.rows.push((rows, vec![(columns, cell)])),
         }
@@ -172,9 +174,9 @@ fn value_of(element: &BytesStart<'_>, shown: Option<String>) -> Result<Option<Ce
             kind == "percentage",
         ))
     } else if let Some(date) = stored("office:date-value")? {
-        Cell::of(Data::DateTimeIso(date))
+        Some(Cell::of(Data::DateTimeIso(date)))
     } else if let Some(duration) = stored("office:time-value")? {
-        Cell::of(Data::DurationIso(duration))
+        Some(Cell::of(Data::DurationIso(duration)))
     } else if let Some(word) = stored("office:boolean-value")? {
         Some(Cell::new(word.to_lowercase(), Origin::Bare))
     } else {

@@ -60,6 +60,9 @@ impl<'a> Builder<'a> {
 
     /// Adds the cell in a row and a column, which count from 0.
     pub(super) fn push(&mut self, (index, column): (u32, u32), cell: Cell) -> Result<(), Fault> {
+        if cell.text.is_empty() {
+            return Ok(());
+        }
         if index < self.index || column >= COLUMNS_MAX {
             return Err(damaged("a cell is out of place"));
         }

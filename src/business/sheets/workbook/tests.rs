@@ -71,11 +71,6 @@ fn one_sheet(content: &str) -> Vec<u8> {
 
 /// Returns a workbook with one sheet. `row` and `cell` are short for the elements of a table.
 fn ods(rows: &str) -> Vec<u8> {
-    ods_from("LibreOffice/25.2", rows)
-}
-
-fn ods_from(generator: &str, rows: &str) -> Vec<u8> {
-    let meta = format!("<meta:generator>{generator}</meta:generator>");
     let rows = rows
         .replace("<row", "<table:table-row")
         .replace("</row", "</table:table-row")
@@ -86,7 +81,6 @@ fn ods_from(generator: &str, rows: &str) -> Vec<u8> {
         ("mimetype", "application/vnd.oasis.opendocument.spreadsheet"),
         ("META-INF/manifest.xml", "<manifest:manifest/>"),
         ("content.xml", &content),
-        ("meta.xml", &meta),
     ];
     zipped(&parts.map(|(name, text)| (name.into(), text.into())))
 }
@@ -361,26 +355,19 @@ fn zeros_that_stand_in_for_the_results_of_a_column_are_refused() {
         let parts = [("xl/workbook.xml", workbook.as_str())];
         xlsx("", &[("name='a'", &sheet)], &parts)
     };
-    let open_document = |generator: &str| {
+    let open_document = {
         let header = ["id", "x"].map(text).concat();
         let cell = "<cell table:formula='of:=1+2' office:value='0'><text:p>0</text:p></cell>";
         let content = format!("<row>{header}</row><row>{}{cell}</row>", text("1"));
-        ods_from(generator, &content)
+        ods(&content)
     };
     let [zero, five] = ["<f>A1</f><v>0</v>", "<f>A1</f><v>5</v>"];
 
-    for file in [excel(1, zero), open_document("SheetJS 0.18.5")] {
-        assert_fails(
-            &read(file, "")[..1],
-            "line 2*not been calculated*recalculate",
-        );
-    }
-    let array = "<f t='array' ref='B3:B4'>A1</f><v>5</v>";
     for file in [
         excel(0, zero),
         excel(1, five),
-        excel(1, array),
-        open_document("LibreOffice/25.2"),
+        excel(1, zero),
+        open_document,
     ] {
         assert_fails(&read(&file, "")[..1], "0 in place of*cell B2*x=number");
         assert!(read(&file, "x:number")[0].starts_with(r#"c/1 {"id":"1","x":0"#));

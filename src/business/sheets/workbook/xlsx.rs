@@ -10,7 +10,7 @@ use calamine::{
 
 use super::archive::Contents;
 use super::cell::Cell;
-use super::formulas::{Formulas, is_subtotal};
+use super::formulas::Formulas;
 use super::sheet::{Builder, Output};
 use super::{Fault, choose, damaged, format};
 
@@ -39,28 +39,20 @@ pub(super) fn read(
     let name = names[choose(&names, wanted, shows_data, notes)?];
 
     let merged = workbook.merge_cells_by_sheet_name(name).map_err(damaged)?;
-    let mut uncalculated = Vec::new();
-    let formulas = read_formulas(&mut workbook, name, &mut uncalculated)?;
-    uncalculated.sort_unstable();
+    let formulas = read_formulas(&mut workbook, name)?;
     let mut builder = Builder::new(merged, output);
     let is_1904 = workbook.has_1904_epoch();
 
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some((found, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
         let position = found.get_position();
-        if uncalculated.binary_search(&position).is_ok() {
-            builder.push(position, Cell::uncalculated())?;
-            continue;
-        }
         let shown = cells
             .styles()
             .get(style)
             .and_then(|style| style.number_format.as_ref());
         let data = Data::from(found.get_value().clone());
         let time = shown.and_then(|shown| corrected_time(&data, shown, is_1904));
-        let Some(mut cell) = Cell::of(time.map_or(data, Data::DateTime)) else {
-            continue;
-        };
+        let mut cell = Cell::of(time.map_or(data, Data::DateTime));
 
         if cell.origin.is_number()
             && let Some(shown) = shown
@@ -106,31 +98,19 @@ fn has_data(workbook: &mut Xlsx<impl Read + Seek>, name: &str) -> Result<bool, F
     Ok(false)
 }
 
-/// Returns the formulas that have a result, and adds the positions of the others, which some
-/// libraries write, to `uncalculated`.
-fn read_formulas(
-    workbook: &mut Xlsx<impl Read + Seek>,
-    name: &str,
-    uncalculated: &mut Vec<(u32, u32)>,
-) -> Result<Formulas, Fault> {
+fn read_formulas(workbook: &mut Xlsx<impl Read + Seek>, name: &str) -> Result<Formulas, Fault> {
+    use XlsxFormulaMetadata::{Normal, Shared};
+
     let mut formulas = Formulas::default();
     let mut cells = workbook.worksheet_cells_reader(name).map_err(damaged)?;
     while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
-        let Some(metadata) = &cell.formula else {
-            continue;
+        let formula = match &cell.formula {
+            None => continue,
+            Some(Normal { formula } | Shared { formula, .. }) => formula.as_str(),
+            Some(_) => "",
         };
-        if cell.value == DataRef::Empty {
-            uncalculated.push(cell.pos);
-            continue;
-        }
-
-        let is_zero = matches!(cell.value, DataRef::Int(0) | DataRef::Float(0.0));
-        let is_subtotal = matches!(
-            metadata,
-            XlsxFormulaMetadata::Normal { formula } | XlsxFormulaMetadata::Shared { formula, .. }
-                if is_subtotal(formula)
-        );
-        formulas.add(cell.pos, is_zero, is_subtotal);
+        let result = (cell.value != DataRef::Empty).then(|| Cell::of(cell.value.into()));
+        formulas.add(cell.pos, formula, result.as_ref());
     }
     Ok(formulas)
 }
