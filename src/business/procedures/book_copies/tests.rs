@@ -11,7 +11,7 @@ use consortium_client::entries::Entries;
 use consortium_crypto::SecretKey;
 use consortium_datadir::keys;
 use consortium_offline::{Archiver, VerifyArchive, audit_archive};
-use consortium_records::{Operation, Rules, Transaction, Who};
+use consortium_records::{Operation, Query, Range, Rules, Transaction, Who};
 use consortium_storage::{Access, Objects};
 use consortium_testing::until_async;
 use tokio::task::block_in_place;

@@ -8,7 +8,7 @@ use consortium_committee::Height;
 use super::*;
 use crate::testing::spaces::{Company, assert_works};
 use crate::testing::{interrupted, key};
-use crate::{Observer, RunError, scopes};
+use crate::{Observer, RunError, run, scopes};
 use consortium_procedures::replace::Step::*;
 use consortium_procedures::replace::{self, ReplaceClient, Step};
 
