@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consortium_api::ProblemCode;
-use consortium_crypto::{Digest, PublicKey};
+use consortium_crypto::Digest;
 use consortium_records::{LIMIT, Moment, Query, Range};
 
 use crate::read::closed::frozen_page;
@@ -47,15 +47,6 @@ impl Client {
         at: Option<Moment>,
     ) -> Result<Page, ClientError> {
         self.query(Query::Rules(prefix.into(), at)).await
-    }
-
-    /// Returns the reading keys that have been announced for 1 to 32 signing keys.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Client::get`].
-    pub async fn reading_keys(&self, keys: Vec<PublicKey>) -> Result<Page, ClientError> {
-        self.query(Query::ReadingKeys(keys)).await
     }
 
     /// Returns the agreement with this id, if there is one, in [`Page::answer`]. It includes its

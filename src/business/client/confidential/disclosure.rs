@@ -3,14 +3,14 @@
 //! It joins the proof of that version's envelope with the opening of the envelope's commitment.
 
 use bytes::Bytes;
-use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
+use consortium_blocks::proof::Proof;
 use consortium_confidential::Disclosure;
 use consortium_crypto::Digest;
 use consortium_engine_client::unstable::unproved;
 use consortium_records::{ENVELOPE_SALT, Query, Version, stand_in};
 use serde::{Deserialize, Serialize};
 
-use crate::verify::file_kind::is_of_kind;
+use crate::verify::file_kind::{is_of_kind, layout, parse};
 use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium disclosure 1";
@@ -67,18 +67,7 @@ impl DisclosureFile {
     ///
     /// Returns [`ClientError::Unproved`] unless `text` is a disclosure in the canonical layout.
     pub fn from_json(text: &str) -> Result<Self, ClientError> {
-        if text.len() > PROOF_BYTES_MAX {
-            return Err(unproved("the file is too long to be a disclosure"));
-        }
-
-        let fields: Fields = serde_json::from_str(text).map_err(unproved)?;
-        let file = Self::from_fields(fields)?;
-        if file.to_json() != text {
-            return Err(unproved(
-                "the file is not a disclosure in its original layout, so it has been edited",
-            ));
-        }
-        Ok(file)
+        parse(text, Self::from_fields, Self::to_json)
     }
 
     pub(super) fn from_fields(fields: Fields) -> Result<Self, ClientError> {
@@ -108,8 +97,7 @@ impl DisclosureFile {
 
     /// Returns the canonical JSON of the file.
     pub fn to_json(&self) -> String {
-        let text = serde_json::to_string_pretty(&self.to_fields());
-        text.expect("a disclosure should serialize to JSON") + "\n"
+        layout(&self.to_fields())
     }
 
     pub(super) fn to_fields(&self) -> Fields {

@@ -318,12 +318,12 @@ impl Keyring {
     /// Makes later reads include `submitted`. Its height is verified only if it has a result.
     pub(super) fn note(&self, submitted: &Submitted) {
         if submitted.result.is_some() {
-            self.note_height(submitted.height);
+            self.include(submitted.height);
         }
     }
 
     /// Makes later reads include the verified `height`.
-    pub(super) fn note_height(&self, height: Height) {
+    pub fn include(&self, height: Height) {
         let floor = &self.0.opener.pages.floor;
         floor.fetch_max(height.0, Ordering::Relaxed);
     }

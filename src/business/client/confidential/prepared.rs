@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_blocks::{SignedGroup, Transaction};
-use consortium_committee::Height;
 use consortium_crypto::sha256;
 use tokio::time::{Instant, timeout};
 
@@ -116,10 +115,5 @@ impl Keyring {
         let submission = shared.submission(group, Wait::Durable, Instant::now());
         let sequences = transactions.iter().map(|transaction| transaction.sequence);
         shared.send(&submission, sequences).await
-    }
-
-    /// Makes later reads include the verified `height`.
-    pub fn include(&self, height: Height) {
-        self.note_height(height);
     }
 }

@@ -158,7 +158,7 @@ impl Keyring {
         &self,
         seen: &Seen,
     ) -> Result<Option<PublicKey>, ConfidentialError> {
-        self.note_height(seen.height);
+        self.include(seen.height);
         let list = List::of(&seen.space);
         Ok(list.signer(&self.signatures(vec![list.id]).await?))
     }
@@ -319,7 +319,7 @@ impl Keyring {
 
         let query = Query::ReadingKeys(readers.keys().copied().collect());
         let page = self.0.opener.first(query).await?;
-        self.note_height(page.height);
+        self.include(page.height);
 
         let announced = page.answer.reading_keys.iter();
         Ok(announced

@@ -1,14 +1,16 @@
 //! The items of a feed.
 
 use bytes::Bytes;
-use consortium_api::Encoding;
+use consortium_api::{Encoding, Event};
 use consortium_blocks::time;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
+use consortium_engine_client::unstable::malformed;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Position;
+use crate::AskError;
 use crate::confidential::ConfidentialError;
 
 /// One thing that has happened to a key, to a prefix or to an agreement.
@@ -122,6 +124,17 @@ pub enum Cause {
 }
 
 impl Change {
+    /// Returns what all changes of `event` have in common.
+    pub(super) fn base(event: &Event) -> Result<Self, AskError> {
+        let time_us = event.time.as_deref().and_then(time::read);
+        let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
+        Ok(Self {
+            client: Some(event.client),
+            signers: Vec::from_iter(event.signer.clone()),
+            ..Self::new(Kind::Put, event.sequence, event.height, time_us)
+        })
+    }
+
     /// Returns a change without a key, a value or a signer.
     pub(super) fn new(kind: Kind, sequence: u64, height: Height, time_us: u64) -> Self {
         Self {

@@ -27,7 +27,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use consortium_api::{Chosen, Event, EventFilter, ProblemCode, Usage};
 use consortium_application::kv;
-use consortium_blocks::time;
+
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_engine_client::unstable::{invalid, malformed, since};
@@ -230,13 +230,8 @@ impl Feed {
             },
         };
 
-        let time_us = event.time.as_deref().and_then(time::read);
-        let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
-        let base = Change {
-            client: Some(event.client),
-            signers: Vec::from_iter(event.signer.clone()),
-            ..Change::new(Kind::Put, event.sequence, event.height, time_us)
-        };
+        let base = Change::base(event)?;
+        let time_us = base.time_us;
 
         let mut effects = self.interest.effects(event, &base);
         if let Some(ballots) = &mut self.unrelated_ballots

@@ -18,15 +18,8 @@ use crate::{Api, AskError, Members, TrustRoot};
 type SaltAndValue = ([u8; 32], Bytes);
 type Downloaded = Result<SaltAndValue, AskError>;
 
-/// The newest versions of a key, as far as a writer of forgettable values needs them.
-pub(crate) struct History {
-    pub(crate) versions: Vec<StoredVersion>,
-}
-
-pub(crate) struct StoredVersion {
-    /// `None` for a deletion.
-    pub(crate) value: Option<Bytes>,
-}
+/// The values of the newest versions of a key, with `None` for a deletion.
+pub(crate) type History = Vec<Option<Bytes>>;
 
 impl Members {
     /// Downloads the forgettable value of `key`. `stored` is the salted digest that the ledger
@@ -105,13 +98,10 @@ impl Members {
             page => page?.into(),
         };
 
-        let mut versions = Vec::new();
-        for entry in page.answer.entries {
-            versions.extend(entry.version.map(|version| StoredVersion {
-                value: version.value,
-            }));
-        }
-        Ok(History { versions })
+        let entries = page.answer.entries.into_iter();
+        Ok(entries
+            .filter_map(|entry| Some(entry.version?.value))
+            .collect())
     }
 }
 

@@ -1,7 +1,9 @@
 //! Computes a page of a query's result from its proof.
 
+use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
+use consortium_crypto::Digest;
 use consortium_engine_client::unstable::unproved;
 use consortium_records::{Answer, Query, check_answer};
 
@@ -48,13 +50,7 @@ impl Page {
         } else {
             header.state.unwrap_or_default()
         };
-        let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
-
-        if query.height() > Some(header.height.0) {
-            return Err(unproved(
-                "the query's height is above the proved state's height",
-            ));
-        }
+        let (query, answer) = answer_at(&root, &state.map, header.height)?;
 
         Ok(Self {
             query,
@@ -65,4 +61,19 @@ impl Page {
             proof,
         })
     }
+}
+
+/// Computes a query and its answer from `proof`, for the state that has `root` at `height`.
+pub(super) fn answer_at(
+    root: &Digest,
+    proof: &Bytes,
+    height: Height,
+) -> Result<(Query, Answer), ClientError> {
+    let (query, answer) = check_answer(root, proof).map_err(unproved)?;
+    if query.height() > Some(height.0) {
+        return Err(unproved(
+            "the query's height is above the proved state's height",
+        ));
+    }
+    Ok((query, answer))
 }

@@ -12,10 +12,11 @@ use bytes::Bytes;
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
 use consortium_engine_client::unstable::unproved;
 use consortium_records::first_key;
-use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query, check_answer};
+use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query};
 use serde::{Deserialize, Serialize};
 
-use super::file_kind::is_of_kind;
+use super::file_kind::{is_of_kind, layout, parse};
+use super::page::answer_at;
 use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium pages 1";
@@ -84,34 +85,26 @@ impl PagesFile {
     ///
     /// Returns [`ClientError::Unproved`] unless `text` is such a file in the canonical layout.
     pub fn from_json(text: &str) -> Result<Self, ClientError> {
-        if text.len() > PROOF_BYTES_MAX {
-            return Err(unproved("the file is too long to be a proof"));
-        }
+        parse(text, Self::from_fields, Self::to_json)
+    }
 
-        let fields: Fields = serde_json::from_str(text).map_err(unproved)?;
+    fn from_fields(fields: Fields) -> Result<Self, ClientError> {
         let mut pages = Vec::new();
         for digits in &fields.pages {
             pages.push(const_hex::decode(digits).map_err(unproved)?.into());
         }
 
         let state = fields.state;
-        let file = Self { state, pages };
-        if file.to_json() != text {
-            return Err(unproved(
-                "the file is not in its original layout, so it has been edited",
-            ));
-        }
-        Ok(file)
+        Ok(Self { state, pages })
     }
 
     /// Returns the canonical JSON of the file.
     pub fn to_json(&self) -> String {
-        let text = serde_json::to_string_pretty(&Fields {
+        layout(&Fields {
             proof: KIND.to_owned(),
             state: self.state.clone(),
             pages: self.pages.iter().map(const_hex::encode).collect(),
-        });
-        text.expect("the pages should serialize to JSON") + "\n"
+        })
     }
 
     /// Returns the proof of the first page, whose header is that of all pages.
@@ -138,13 +131,7 @@ impl PagesFile {
         let root = self.state.header().state.unwrap_or_default();
         let mut pages = vec![(first.query, first.answer)];
         for proof in &self.pages {
-            let (query, answer) = check_answer(&root, proof).map_err(unproved)?;
-            if query.height() > Some(first.height.0) {
-                return Err(unproved(
-                    "the query's height is above the proved state's height",
-                ));
-            }
-            pages.push((query, answer));
+            pages.push(answer_at(&root, proof, first.height)?);
         }
 
         join(pages)

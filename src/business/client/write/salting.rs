@@ -296,16 +296,16 @@ impl<'a> Salting<'a> {
         };
 
         let known = client.shared.known_height();
-        let versions = client.stored_history(&key, known).await?.versions;
+        let versions = client.stored_history(&key, known).await?;
         // A retry with the same id must produce the same operation. If the first attempt has
         // already overwritten the key, evaluate the condition against the value that the key had
         // before that write.
         let is_ours = |stored: &Bytes| self.values.iter().any(|ours| ours.stand_in == *stored);
         let ours = versions
             .iter()
-            .position(|version| version.value.as_ref().is_some_and(is_ours));
+            .position(|stored| stored.as_ref().is_some_and(is_ours));
         let before = versions.get(ours.map_or(0, |index| index + 1));
-        let stored = before.and_then(|version| version.value.clone());
+        let stored = before.cloned().flatten();
 
         if let Some(stored) = stored.filter(|stored| digest_in(stored).is_some()) {
             let present = client.members()?.forgettable(&key, &stored).await;

@@ -100,7 +100,9 @@ async fn a_member_announces_the_holders_reading_key_and_no_other() {
         announced.expect(attempt);
     }
     let client = ledger.records_client(key(1)).await.expect("a client");
-    let page = client.reading_keys(vec![consent.key]).await;
+    let page = client
+        .query(consortium_records::Query::ReadingKeys(vec![consent.key]))
+        .await;
     let shown = page.expect("a page").answer.reading_keys[0].key;
     assert_eq!(shown, first_announcement(&key(1)).0);
 }

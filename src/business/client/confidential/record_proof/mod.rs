@@ -11,7 +11,7 @@ mod totals;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
+use consortium_blocks::proof::Proof;
 use consortium_engine_client::unstable::unproved;
 use consortium_records::{Version, raw_fields};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ pub(crate) use self::evidence::{Evidence, Lack};
 pub(crate) use self::totals::has_counter;
 use super::DisclosureFile;
 use super::disclosure::Fields as DisclosureFields;
-use crate::verify::file_kind::is_of_kind;
+use crate::verify::file_kind::{is_of_kind, layout, parse};
 use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium record 1";
@@ -152,38 +152,30 @@ impl RecordFile {
     ///
     /// Returns [`ClientError::Unproved`] unless `text` is such a file in the canonical layout.
     pub fn from_json(text: &str) -> Result<Self, ClientError> {
-        if text.len() > PROOF_BYTES_MAX {
-            return Err(unproved("the file is too long to be a proof"));
-        }
+        parse(text, Self::from_fields, Self::to_json)
+    }
 
-        let fields: Fields = serde_json::from_str(text).map_err(unproved)?;
+    fn from_fields(fields: Fields) -> Result<Self, ClientError> {
         if fields.parts.len() > PARTS_MAX || fields.states.len() > STATES_MAX {
             return Err(unproved("the file has too many parts or states"));
         }
 
         let parts = fields.parts.into_iter().map(DisclosureFile::from_fields);
-        let file = Self {
+        Ok(Self {
             state: fields.state,
             parts: parts.collect::<Result<_, _>>()?,
             states: fields.states,
-        };
-        if file.to_json() != text {
-            return Err(unproved(
-                "the file is not in its original layout, so it has been edited",
-            ));
-        }
-        Ok(file)
+        })
     }
 
     /// Returns the canonical JSON of the file. **It contains the disclosed fields as plain text.**
     pub fn to_json(&self) -> String {
-        let text = serde_json::to_string_pretty(&Fields {
+        layout(&Fields {
             proof: KIND.to_owned(),
             state: self.state.clone(),
             parts: self.parts.iter().map(DisclosureFile::to_fields).collect(),
             states: self.states.clone(),
-        });
-        text.expect("the proofs should serialize to JSON") + "\n"
+        })
     }
 
     /// Verifies the file against the genesis file in `rules`, and checks the private rules. This

@@ -107,8 +107,7 @@ impl Client {
             return Vec::new();
         };
 
-        let stored = history.versions.into_iter();
-        let stored = stored.filter_map(|version| version.value);
+        let stored = history.into_iter().flatten();
         let stand_ins = stored.filter(|stored| digest_in(stored).is_some());
 
         let mut puts = Vec::new();
