@@ -27,7 +27,6 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use consortium_api::{Chosen, Event, EventFilter, ProblemCode, Usage};
 use consortium_application::kv;
-
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_engine_client::unstable::{invalid, malformed, since};

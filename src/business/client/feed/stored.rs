@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use consortium_api::Event;
-
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 
