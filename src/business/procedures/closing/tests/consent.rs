@@ -1,7 +1,6 @@
 //! Tests closings that involve another member's entries: requests, cancellations, and old formats.
 
 use consortium_application::kv;
-
 use consortium_records::{ClosingRequest, Transaction};
 
 use super::*;
