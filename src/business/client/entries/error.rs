@@ -214,6 +214,14 @@ impl Error {
         }
     }
 
+    /// Like [`Error::record`], for a fault that concerns no single field.
+    pub(super) fn whole_record(key: &Bytes, message: impl Into<String>) -> Self {
+        Self::record(
+            key,
+            consortium_rulebook::Mismatch::new(None, message.into()),
+        )
+    }
+
     /// Returns the error for a write of the record `key` whose dry run has this `result`.
     pub(super) fn of_failed_trial(key: &Bytes, result: &Outcome) -> Self {
         if result.code == LimitRefusal::Limited.code() {

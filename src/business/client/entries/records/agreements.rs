@@ -17,7 +17,7 @@ use super::pending::Effect;
 use super::rulebooks::FUTURE;
 use super::rules::Pending;
 use super::seen::Seen;
-use crate::entries::reader::{Fetching, Stored};
+use crate::entries::reader::Stored;
 use crate::entries::{Entries, Error, Hidden, HiddenField};
 
 impl Entries {
@@ -83,10 +83,7 @@ impl Entries {
         agreement: &Agreement,
         opened: &Transaction,
     ) -> Result<Vec<(Bytes, u64)>, Error> {
-        let opening = Opening::new(&Self {
-            fetching: Fetching::All,
-            ..self.clone()
-        });
+        let opening = self.new_opening();
         let terms = agreement.ordinary_terms();
         let records = opening.proposed(terms, &agreement.proposer.client).await?;
         self.refuse_erased(terms).await?;
@@ -199,7 +196,7 @@ impl Opening {
                      key cannot check it. Have the terms proposed again, and let a reader accept \
                      last"
                 );
-                return Err(Error::record(key, Mismatch::new(None, message)));
+                return Err(Error::whole_record(key, message));
             }
         }
         Ok(())

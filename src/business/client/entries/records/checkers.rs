@@ -5,8 +5,8 @@
 //! late to notice the breach afterwards.
 
 use consortium_rulebook::{PrivateRule, PrivateWrite, Verdict, View};
-use consortium_rules::names_signer;
 
+use super::correction::has_signed;
 use super::object::Object;
 use super::open::Opening;
 use super::rules::{Others, Write};
@@ -82,10 +82,7 @@ impl Write<'_> {
         };
 
         let readers_of_both = &old.space.companies() & &new.space.companies();
-        let signs = |company: &str| {
-            let mut signers = self.signers.iter();
-            signers.any(|signer| names_signer(company, signer))
-        };
+        let signs = |company: &str| has_signed(company, self.signers);
         old != new && !readers_of_both.into_iter().any(signs)
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn is_agreed(old: &Seen, new: &Seen, signers: &[String]) -> bool {
     !parties.is_empty() && parties.iter().all(|party| has_signed(party, signers))
 }
 
-fn has_signed(company: &str, signers: &[String]) -> bool {
+pub(super) fn has_signed(company: &str, signers: &[String]) -> bool {
     signers.iter().any(|signer| names_signer(company, signer))
 }
 

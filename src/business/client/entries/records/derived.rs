@@ -14,7 +14,7 @@ use consortium_crypto::PublicKey;
 use consortium_engine_client::unstable::in_doubt;
 use consortium_records::unstable::{Measure, Total, is_total_key};
 use consortium_records::{Condition, Transaction};
-use consortium_rulebook::{Field, Incomplete, Mismatch, PrivateWrite, Space};
+use consortium_rulebook::{Field, Incomplete, PrivateWrite, Space};
 
 use super::facts::Facts;
 use super::numbers::takes_next_number;
@@ -24,7 +24,7 @@ use super::pending::Current;
 use super::plan::new_record;
 use super::request::Request;
 use super::rules::{OTHERS_MAX, Pending};
-use super::seen::Seen;
+use super::seen::{Seen, seconds};
 use crate::entries::{ComputedValue, Error};
 
 /// A record of a request with its derived fields.
@@ -106,8 +106,8 @@ impl Opening {
             }
 
             let Some((index, record)) = progress else {
-                let message = "it is computed from a record that is computed from this one".into();
-                return Err(Error::record(&waiting[0].key, Mismatch::new(None, message)));
+                let message = "it is computed from a record that is computed from this one";
+                return Err(Error::whole_record(&waiting[0].key, message));
             };
             let draft = waiting.remove(index);
             let mut whole = draft.current.record.clone();
@@ -159,7 +159,7 @@ impl Opening {
         write.key = key.clone();
         write.old = draft.current.last_sound().view();
         write.new = Seen::plain(&draft.stated.to_json()).view();
-        write.now = i64::try_from(now_us / 1_000_000).unwrap_or(i64::MAX);
+        write.now = seconds(now_us);
 
         let is_open = pending.leaves_numbers
             && *key == space.prefix
@@ -189,13 +189,13 @@ impl Opening {
             if let Seen::Disputed(record) = &after {
                 let record = record.escape_ascii();
                 let message = format!("it is computed from '{record}', which is in breach");
-                return Err(Error::record(key, Mismatch::new(None, message)));
+                return Err(Error::whole_record(key, message));
             }
             before.add_to(&other, &after, &mut write);
         }
 
         let message = format!("the computed fields may read at most {OTHERS_MAX} keys");
-        Err(Error::record(key, Mismatch::new(None, message)))
+        Err(Error::whole_record(key, message))
     }
 
     /// Returns the values of `key` before and after the transaction, for a formula of `space`.

@@ -9,7 +9,7 @@ use consortium_records::unstable::{erasure_count_key, stated_erasures};
 use consortium_records::{
     FieldSpace, LIMIT_MAX, Query, Range, Transaction, record_of_part, references_in,
 };
-use consortium_rulebook::{Group, Mismatch, Space};
+use consortium_rulebook::{Group, Space};
 
 use super::open::{Opening, block_of, read_boxed, stored_value};
 use super::rulebooks::FUTURE;
@@ -376,7 +376,7 @@ impl Entries {
             };
             if count != known {
                 let message = "it has been erased since these terms were proposed, so reject them";
-                return Err(Error::record(&key, Mismatch::new(None, message.into())));
+                return Err(Error::whole_record(&key, message));
             }
         }
         Ok(())

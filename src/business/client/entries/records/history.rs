@@ -54,6 +54,7 @@ pub(super) struct Mark {
     pub(super) surplus: i128,
 }
 
+#[derive(Default)]
 pub(super) struct History {
     /// The saved sums that stand for the earliest versions, unless it has them all.
     base: Option<Arc<Base>>,
@@ -80,12 +81,9 @@ impl History {
     /// Creates a history from all the sorted `writes` up to this time.
     pub(super) fn new(writes: Vec<Arc<Entry>>, until_us: u64) -> Self {
         Self {
-            base: None,
             writes,
             until_us,
-            mark: None,
-            tallies: BTreeMap::new(),
-            last_blocks: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

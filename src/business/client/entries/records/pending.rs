@@ -207,7 +207,7 @@ fn needs_correction(key: &Bytes, dispute: &Dispute) -> Error {
          of the whole record",
         dispute.breach
     );
-    Error::record(key, Mismatch::new(None, message))
+    Error::whole_record(key, message)
 }
 
 impl Opening {
@@ -252,12 +252,8 @@ impl Opening {
             version,
             stored,
             record: record.unwrap_or_default(),
-            former_fields: Object::default(),
-            unread_former_fields: Vec::new(),
-            superseded: Vec::new(),
-            erasures: 0,
-            renamed_fields: Vec::new(),
             block,
+            ..Current::default()
         })
     }
 

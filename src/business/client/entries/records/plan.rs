@@ -22,7 +22,7 @@ use super::numbers::takes_next_number;
 use super::object::Object;
 use super::open::Record;
 use super::pending::{Current, Effect};
-use super::request::{Request, Terms, is_keyless, is_marked};
+use super::request::{Request, Terms, is_keyless, is_marked, values_in};
 use super::split::{Split, Write, is_deletion, is_private_in};
 use crate::confidential::{ConfidentialError, Form, is_private, join};
 use crate::entries::Error;
@@ -383,21 +383,12 @@ fn hide_compared_values(all: &mut Transaction, current: &BTreeMap<Bytes, Current
 
 /// Returns whether all values for the spaces with private fields have only public ones.
 fn is_public(all: &Transaction, sets: &[FieldSet], terms: Terms<'_>) -> Result<bool, Error> {
-    let mut values: Vec<(&Bytes, &[u8])> = Vec::new();
+    let mut values = values_in(all, sets);
     for (key, condition) in &all.conditions {
         if let Condition::Value(value) = condition {
             values.push((key, value));
         }
     }
-    for (key, value) in &all.changes {
-        values.extend(value.as_deref().map(|value| (key, value)));
-    }
-    for set in sets {
-        for json in [&set.fields, &set.expected] {
-            values.extend(set.keys.iter().map(|key| (key, json.as_bytes())));
-        }
-    }
-
     values.retain(|(key, _)| is_marked(terms.marked, key));
     for (key, value) in values {
         let space = terms.space_of(key)?;
@@ -474,7 +465,7 @@ fn require_party(form: &Form, writer: &Who, company: &str, key: &Bytes) -> Resul
         "{company} could read its private fields as soon as this is proposed, so it must be a \
          party to the agreement"
     );
-    Err(Error::record(key, Mismatch::new(None, message)))
+    Err(Error::whole_record(key, message))
 }
 
 /// Returns the keys whose version `transaction` requires.

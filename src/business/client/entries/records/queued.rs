@@ -15,7 +15,7 @@ use consortium_rulebook::{Mismatch, Rulebook};
 use futures_util::FutureExt;
 
 use super::object::Object;
-use super::request::is_marked;
+use super::request::{is_marked, values_in};
 use super::split::is_declared_in;
 use crate::confidential::{ConfidentialError, Keyring, PreparedWrite, is_private_write, split};
 use crate::entries::acceptance::Acceptance;
@@ -185,24 +185,14 @@ pub async fn check_queued_acceptance(
     Ok(checked?)
 }
 
-fn transaction_of(operation: &[u8]) -> Transaction {
+pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
     split(operation).map(|(_, all)| all).unwrap_or_default()
 }
 
 /// Finds a key or a field that `book` lacks. Unlike the guard, it knows the private ones too.
 fn undeclared_in(book: &Rulebook, operation: &[u8]) -> Option<Undeclared> {
     let (form, all) = split(operation)?;
-    let mut values: Vec<(&Bytes, &[u8])> = Vec::new();
-    for (key, value) in &all.changes {
-        values.extend(value.as_deref().map(|value| (key, value)));
-    }
-    for set in form.sets() {
-        for json in [&set.fields, &set.expected] {
-            values.extend(set.keys.iter().map(|key| (key, json.as_bytes())));
-        }
-    }
-
-    for (key, value) in values {
+    for (key, value) in values_in(&all, form.sets()) {
         let Some(space) = book.space_of(key) else {
             return Some(Undeclared::Space);
         };

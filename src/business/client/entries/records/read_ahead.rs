@@ -8,7 +8,7 @@ use consortium_engine_client::unstable::lock;
 use consortium_records::{Condition, Operation, Transaction};
 
 use super::facts::Facts;
-use crate::confidential::split;
+use super::queued::transaction_of;
 use crate::entries::Entries;
 
 /// The number of remembered spaces at which the writer starts over. A rulebook has at most 64.
@@ -73,6 +73,6 @@ fn outline_of(operation: &[u8]) -> Transaction {
     let decoded = Operation::from_bytes(operation).ok();
     match decoded.as_ref().and_then(Operation::outline) {
         Some(outline) => outline.into_owned(),
-        None => split(operation).map(|(_, all)| all).unwrap_or_default(),
+        None => transaction_of(operation),
     }
 }

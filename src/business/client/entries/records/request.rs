@@ -210,6 +210,23 @@ pub(super) fn is_keyless(key: &Bytes, space: &Space) -> bool {
     *key == space.prefix && space.key.is_some() && space.has_derived_fields()
 }
 
+/// Returns the new values in `all`, and the fields and expected values of `sets`, with their keys.
+pub(super) fn values_in<'a>(
+    all: &'a Transaction,
+    sets: &'a [FieldSet],
+) -> Vec<(&'a Bytes, &'a [u8])> {
+    let mut values = Vec::new();
+    for (key, value) in &all.changes {
+        values.extend(value.as_deref().map(|value| (key, value)));
+    }
+    for set in sets {
+        for json in [&set.fields, &set.expected] {
+            values.extend(set.keys.iter().map(|key| (key, json.as_bytes())));
+        }
+    }
+    values
+}
+
 pub(super) fn is_marked(marked: &BTreeSet<Bytes>, key: &[u8]) -> bool {
     marked.iter().any(|prefix| key.starts_with(prefix))
 }
@@ -217,7 +234,7 @@ pub(super) fn is_marked(marked: &BTreeSet<Bytes>, key: &[u8]) -> bool {
 pub(super) fn undeclared(key: &Bytes) -> Error {
     let message = "the space has private fields, but the rulebook in effect does not declare them, \
                    or needs a later release";
-    Error::record(key, Mismatch::new(None, message.into()))
+    Error::whole_record(key, message)
 }
 
 /// Returns whether `set` names a private or former field of `space`, or one that a formula uses.

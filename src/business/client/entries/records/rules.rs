@@ -22,7 +22,7 @@ use consortium_records::unstable::is_total_key;
 use consortium_rulebook::{Mismatch, PrivateRule, PrivateWrite, Rulebook, Verdict, View};
 
 use super::open::Opening;
-use super::seen::{Seen, loss_of};
+use super::seen::{Seen, loss_of, seconds};
 use crate::entries::{Error, Hidden};
 
 /// The most other keys that the private rules of one write may read. Each takes a request.
@@ -123,7 +123,7 @@ impl Write<'_> {
         write.new = self.new.view();
         self.old.add_time_to(self.key, &mut write);
         write.signers = self.signers.to_vec();
-        write.now = i64::try_from(self.time_us / 1_000_000).unwrap_or(i64::MAX);
+        write.now = seconds(self.time_us);
         write.height = i64::try_from(self.height).unwrap_or(i64::MAX);
         write
     }

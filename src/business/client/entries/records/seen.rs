@@ -72,8 +72,7 @@ impl Seen {
             ..
         } = self
         {
-            let seconds = i64::try_from(time_us / 1_000_000).unwrap_or(i64::MAX);
-            write.written.insert(key.clone(), seconds);
+            write.written.insert(key.clone(), seconds(*time_us));
         }
     }
 
@@ -149,6 +148,11 @@ impl Seen {
     pub(super) fn hides_for(&self, reason: Hidden) -> bool {
         matches!(self, Self::Value { hidden, .. } if hidden.values().any(|why| *why == reason))
     }
+}
+
+/// Returns a time as rules see it.
+pub(super) fn seconds(time_us: u64) -> i64 {
+    (time_us / 1_000_000).cast_signed()
 }
 
 /// Describes a value that is hidden for `reason`, unless the reader has never had a right to it.

@@ -81,12 +81,11 @@ pub(super) fn undeletable(name: &str) -> Mismatch {
 }
 
 pub(super) fn is_private_in(space: &Space, name: &str) -> bool {
-    let mut fields = space.fields.iter();
-    fields.any(|field| field.name == name && field.is_private())
+    space.field(name).is_some_and(Field::is_private)
 }
 
 pub(super) fn is_declared_in(space: &Space, name: &str) -> bool {
-    space.fields.iter().any(|field| field.name == name)
+    space.field(name).is_some()
 }
 
 /// Returns whether setting `fields` deletes `name`, which is not a field of `space`.
@@ -157,9 +156,7 @@ impl Write<'_> {
         }
         self.check_former_fields(&record)?;
 
-        let mut public = self
-            .new
-            .select(|name| !self.field(name).is_some_and(Field::is_private));
+        let mut public = self.new.select(|name| !is_private_in(self.space, name));
         public.push(PARTS_FIELD, &references_json(&record.references));
         Ok(Split {
             public: public.to_json(),
