@@ -10,7 +10,7 @@
 // - Every disclosed part is in the result, or the file is rejected.
 
 import { signersIn } from "../../../clients/javascript/answers.js";
-import { bytes, join, same, startsWith, text } from "../../../clients/javascript/bytes.js";
+import { bytes, hex, join, same, startsWith, text } from "../../../clients/javascript/bytes.js";
 import { isPrivate as isEncrypted, standInOf } from "../../../clients/javascript/disclosure.js";
 import { need, ProofError } from "../../../clients/javascript/errors.js";
 import { parseExactly } from "../../../clients/javascript/json.js";
@@ -19,7 +19,7 @@ import { refusing } from "../../../clients/javascript/proofs.js";
 import { momentOf } from "../../../clients/javascript/queries.js";
 import { checkRules } from "./rules/private-rules.js";
 import { groupOf, isPrivate, readRulebook } from "./rules/rulebook.js";
-import { byBytes, fieldsIn, PartialRecord, unknown } from "./rules/values.js";
+import { fieldsIn, PartialRecord, sorted, unknown } from "./rules/values.js";
 import { totalAt } from "./totals.js";
 
 /** @import { Fields } from "../../../clients/javascript/json.js" */
@@ -257,12 +257,9 @@ export class Evidence {
     ];
 
     // A listing has the versions of each key newest first.
-    /** @type {Version[]} */
-    const newest = [];
-    for (const version of versions.filter(({ time }) => time < write.time)) {
-      if (!newest.some(({ key }) => same(key, version.key))) newest.push(version);
-    }
-    const records = newest.flatMap((version) => this.show(version) ?? []);
+    const earlier = versions.filter(({ time }) => time < write.time);
+    const histories = [...Map.groupBy(earlier, ({ key }) => hex(key)).values()];
+    const records = histories.flatMap(([newest]) => this.show(newest) ?? []);
     return records.filter(({ parts }) => parts.length > 0);
   }
 
@@ -287,8 +284,8 @@ export class Evidence {
 
     const parts = [];
     const missingGroups = [];
-    for (const [group, json] of [...references].sort(([one], [other]) => byBytes(one, other))) {
-      const partKey = partKeyOf(key, group, JSON.parse(json));
+    for (const group of sorted(references.keys())) {
+      const partKey = partKeyOf(key, group, JSON.parse(`${references.get(group)}`));
       if (!partKey) continue;
       const part = this.#part(version, group, partKey);
       if (part) parts.push(part);
@@ -420,11 +417,10 @@ function partKeyOf(recordKey, group, reference) {
 
   const [, writer, joined, id] = found;
   const parties = joined.split(",");
-  const isSorted = parties.every((party, i) => i === 0 || byBytes(parties[i - 1], party) < 0);
   const areNames = [writer, ...parties].every(
     (name) => bytes(name).length <= NAME_BYTES_MAX && !NOT_A_NAME.test(name),
   );
-  if (!isSorted || !areNames) return null;
+  if (sorted(parties).join() !== joined || !areNames) return null;
 
   const kind = group.endsWith(",erasable") ? "erasable" : "lasting";
   return join([bytes(`_private/${writer}/_fields/${kind}/${joined}/`), recordKey, bytes(`/${id}`)]);

@@ -17,7 +17,10 @@ import { folded, wholeValue } from "../../api/page/values.js";
 export function statementOfRecord({ record, previous, others, rulebook, rules }) {
   const disclosed = record.parts.map(({ disclosure }) => disclosure);
   const hasFurtherParts = previous?.parts.some(({ disclosure }) => !disclosed.includes(disclosure));
-  const { value: rulebookText } = rulebook;
+  const further = (/** @type {ShownRecord} */ shown) => [
+    el("p", {}, wrote(shown.version), "."),
+    ...details(shown),
+  ];
 
   return [
     el("span", {}, wrote(record.version), ". The record may have later versions."),
@@ -28,18 +31,13 @@ export function statementOfRecord({ record, previous, others, rulebook, rules })
       rules.map(({ message, isMet }) => [show.words(message), result(isMet)]),
     ),
     ...(previous && hasFurtherParts
-      ? [
-          el("h2", {}, "The previous version, which the file also discloses"),
-          el("p", {}, wrote(previous.version), "."),
-          ...details(previous),
-        ]
+      ? [el("h2", {}, "The previous version, which the file also discloses"), ...further(previous)]
       : []),
     others.length > 0 && el("h2", {}, "Other records that the file discloses"),
-    ...others.flatMap((other) => [el("p", {}, wrote(other.version), "."), ...details(other)]),
-    rulebookText &&
-      folded(`Version ${rulebook.version} of the rulebook, which governed this write`, () =>
-        show.whole(rulebookText, "card"),
-      ),
+    ...others.flatMap(further),
+    folded(`Version ${rulebook.version} of the rulebook, which governed this write`, () =>
+      show.whole(/** @type {Uint8Array} */ (rulebook.value), "card"),
+    ),
   ];
 }
 

@@ -30,26 +30,32 @@ const isDivided = ({ per, month }) => per.length > 0 || Boolean(month);
 /** @param {Total} total */
 export const placesOf = ({ summed }) => Number(summed?.settings.places ?? 0);
 
+/** Returns the id of a total with this definition. @param {Total} total */
+export const digestOf = ({ source }, /** @type {ArrayLike<number>[]} */ ...definition) =>
+  hex(sha256(join([bytes("total\0"), part(source.prefix), ...definition]))).slice(0, 32);
+
+/** Throws if the smallest units exceed 64 bits. @param {Total} total @param {Decimal} amount */
+export const fitsPlaces = (total, { units, places }) =>
+  new Decimal(units, places - placesOf(total)).places === 0;
+
 /** @param {Total} total */
 function idOf(total) {
-  const { source, reference, summed, condition, lines, per, month } = total;
-  const name = (/** @type {string} */ word) => join([[bytes(word).length], bytes(word)]);
+  const { reference, summed, condition, lines, per, month } = total;
   const path = (/** @type {Field} */ field) =>
-    name(lines?.columns.includes(field) ? `${lines.name}.${field.name}` : field.name);
+    part(lines?.columns.includes(field) ? `${lines.name}.${field.name}` : field.name, 8);
   const optional = (/** @type {Field | undefined} */ field) => (field ? [[1], path(field)] : [[0]]);
 
-  const tested = total.tested && condition ? [path(total.tested), name(condition[1])] : [];
+  const tested = total.tested && condition ? [path(total.tested), part(condition[1], 8)] : [];
   let kind = summed ? SUM : COUNT;
-  let names = [path(reference), ...(summed ? [path(summed)] : []), ...tested];
+  /** @type {ArrayLike<number>[]} */
+  let names = [...(summed ? [path(summed)] : []), ...tested];
   if (lines || isDivided(total)) {
     kind = CELLS;
-    const chosen = [join([[per.length]]), ...per.map(path)];
-    const optionals = [summed, lines, month].map((field) => join(optional(field)));
-    names = [path(reference), ...tested, ...optionals, ...chosen];
+    const optionals = [summed, lines, month].flatMap(optional);
+    names = [...tested, ...optionals, [per.length], ...per.map(path)];
   }
 
-  const head = [kind, placesOf(total), condition ? 1 : 0];
-  return hex(sha256(join([bytes("total\0"), part(source.prefix), head, ...names]))).slice(0, 32);
+  return digestOf(total, [kind, placesOf(total), condition ? 1 : 0], path(reference), ...names);
 }
 
 /**
@@ -159,9 +165,8 @@ function amountOf(total, /** @type {(field: Field) => any} */ valueOf) {
   const number = valueOf(total.summed);
   if (!(number instanceof JsonNumber)) return ZERO;
 
-  // This throws if the smallest units do not fit into 64 bits.
   const amount = Decimal.parse(number.text);
-  return new Decimal(amount.units, amount.places - placesOf(total)).places === 0 ? amount : ZERO;
+  return fitsPlaces(total, amount) ? amount : ZERO;
 }
 
 /** Returns a number with at least `placesMin` decimal places. @param {Decimal} amount */

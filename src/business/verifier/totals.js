@@ -6,9 +6,9 @@
 // - A total is known only if the file proves that no record is left out.
 
 import { bytes, hex, join, part, same } from "../../../clients/javascript/bytes.js";
-import { sha256 } from "../../../clients/javascript/crypto.js";
 import { isPrivate } from "./rules/rulebook.js";
 import { Decimal, unknown } from "./rules/values.js";
+import { digestOf, fitsPlaces, TOTALS } from "./tally.js";
 
 /** @import { Version } from "../../../clients/javascript/records.js" */
 /** @import { Evidence } from "./record-file.js" */
@@ -33,12 +33,8 @@ export function totalAt(evidence, total, group, write, own) {
   const { entries, time } = historiesUnder(evidence, prefix, write.time);
 
   // A listing has the versions of each key newest first. Other groups can share its prefix.
-  /** @type {Map<string, Version[]>} */
-  const histories = new Map();
-  for (const entry of entries) {
-    if (entry.state === "not_kept") continue;
-    histories.set(hex(entry.key), [...(histories.get(hex(entry.key)) ?? []), entry]);
-  }
+  const kept = /** @type {Version[]} */ (entries.filter(({ state }) => state !== "not_kept"));
+  const histories = Map.groupBy(kept, ({ key }) => hex(key));
   const isInGroup = (/** @type {Version} */ version) =>
     evidence.storedField(version, total.reference.name) === group;
   const records = [...histories.values()].filter((versions) => versions.some(isInGroup));
@@ -99,21 +95,17 @@ function writeCount(evidence, total, group, time) {
 }
 
 /** @param {Total} total */
-function counterPrefix({ source, reference }) {
-  const name = bytes(reference.name);
-  const definition = join([bytes("total\0"), part(source.prefix), WRITES, [name.length], name]);
-  return `_tables/total,${hex(sha256(definition)).slice(0, 32)},`;
-}
+const counterPrefix = (total) =>
+  `${TOTALS}${digestOf(total, WRITES, part(total.reference.name, 8))},`;
 
 /** @param {PartialRecord} record @param {Total} total @param {string} group */
-function shareOf(record, { reference, condition, summed }, group) {
+function shareOf(record, total, group) {
+  const { reference, condition, summed } = total;
   const meetsCondition = !condition || record.get(condition[0]) === condition[1];
   if (!meetsCondition || record.get(reference.name) !== group) return new Decimal(0);
   if (!summed) return new Decimal(1);
 
   const amount = record.get(summed.name);
   if ((amount ?? null) === null && summed.settings.optional) return new Decimal(0);
-  if (!(amount instanceof Decimal)) return unknown();
-  const units = new Decimal(amount.units, amount.places - Number(summed.settings.places ?? 0));
-  return units.places === 0 ? amount : unknown();
+  return amount instanceof Decimal && fitsPlaces(total, amount) ? amount : unknown();
 }

@@ -12,7 +12,7 @@ import { bytes } from "../../../../clients/javascript/bytes.js";
 import { apply, fieldOf, hasField } from "./functions.js";
 import { LOOPS, named } from "./syntax.js";
 import { timestamp } from "./time.js";
-import { byBytes, Decimal, fail, Failure, Unknown, unknown } from "./values.js";
+import { Decimal, fail, Failure, sorted, Unknown, unknown } from "./values.js";
 
 /** @import { Total } from "./rulebook.js" */
 /** @import { Node } from "./syntax.js" */
@@ -140,7 +140,7 @@ export function valueOf(expression, write, zone) {
   }
 
   function signers() {
-    return write.signers.length > 0 ? [...new Set(write.signers)].sort(byBytes) : unknown();
+    return write.signers.length > 0 ? sorted(write.signers) : unknown();
   }
 
   return evaluate(expression, new Map());

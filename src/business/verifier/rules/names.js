@@ -3,7 +3,7 @@
 
 import { text } from "../../../../clients/javascript/bytes.js";
 import { call, named, parse, plainPath, select } from "./syntax.js";
-import { byBytes } from "./values.js";
+import { sorted } from "./values.js";
 
 /** @import { Field, Space, Total } from "./rulebook.js" */
 /** @import { Node } from "./syntax.js" */
@@ -65,7 +65,7 @@ export function expand(source, space, { isFormula = false, of } = {}) {
   const node = parse(source, (words) => {
     const [first, ...rest] = words;
     const group = space.groups.get(first);
-    if (group) return select(parse(JSON.stringify([...new Set(group)].sort(byBytes))), rest);
+    if (group) return select(parse(JSON.stringify(sorted(group))), rest);
     if (isFormula || !BUILT_IN.test(first)) {
       const isDeclared = declaredIn(space, first) || space.formulas.has(first);
       return isDeclared ? follow(start, words, "after") : call("unsupported");

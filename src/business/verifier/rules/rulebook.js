@@ -8,7 +8,7 @@ import { bytes, unhex } from "../../../../clients/javascript/bytes.js";
 import { withAbsentAsNull } from "./absence.js";
 import { expand } from "./names.js";
 import { inferReaders } from "./readers.js";
-import { byBytes } from "./values.js";
+import { sorted } from "./values.js";
 
 /** @import { Expanded } from "./names.js" */
 /**
@@ -62,8 +62,6 @@ export const SETTINGS = new Set(
 
 /** @template {{name: string}} T @param {T[]} items @param {string} wanted */
 export const find = (items, wanted) => items.find(({ name }) => name === wanted);
-/** @param {string[]} names */
-export const sorted = (names) => [...new Set(names)].sort(byBytes);
 /** @param {Field | Total} [value] */
 export const isPrivate = (value) => Boolean(value?.readers.length);
 /** Returns the name under which a record refers to the field's part. @param {Field} field */
@@ -75,19 +73,18 @@ export function readRulebook(file, zones) {
   const edition = Number(file.edition ?? 1);
   const hasShortNames = edition > 1;
   const groups = new Map(Object.entries(file.groups ?? {}));
-  for (const settings of Object.values(file.spaces ?? {})) replaceGroups(settings, groups);
   const spaces = Object.entries(file.spaces ?? {}).map((space) => readSpace(space, groups));
   const { pinned = {} } = file;
   const tables = [file, pinned];
+  const nullable = [];
   for (const space of spaces) {
     if (hasShortNames) followReferences(space);
     const totals = Object.values(space.settings.totals ?? {});
     tables.push(space.settings, ...totals.filter((total) => typeof total !== "string"));
-    for (const field of space.fields) {
-      for (const each of [field, ...field.columns]) {
-        each.target = find(spaces, each.settings.refers_to);
-      }
-      tables.push(field.settings, ...field.columns.map(({ settings }) => settings));
+    for (const field of space.fields.flatMap((field) => [field, ...field.columns])) {
+      field.target = find(spaces, field.settings.refers_to);
+      tables.push(field.settings);
+      if (pinned.absent_is_null && field.settings.optional) nullable.push(field.name);
     }
   }
 
@@ -98,7 +95,6 @@ export function readRulebook(file, zones) {
       else space.totals.push(readTotal([name, total], space, spaces));
     }
   }
-  const nullable = pinned.absent_is_null ? optionalNames(spaces) : [];
   for (const space of spaces) readFormulas(space, nullable);
   inferReaders(spaces);
 
@@ -133,6 +129,7 @@ function replaceGroups(settings, /** @type {Groups} */ groups) {
 
 /** @param {[string, any]} declaration @param {Groups} groups @returns {Space} */
 function readSpace([name, settings], groups) {
+  replaceGroups(settings, groups);
   const { key = "", prefix_hex: digits, readers, writers = [] } = settings;
   const [owner] = String(settings.owner).split(/[,/]/);
   const usual = readers ? `_private/${owner}/${name}/` : `${name}/`;
@@ -150,8 +147,7 @@ function readSpace([name, settings], groups) {
 
 /** @param {Record<string, any>} declared @returns {Field[]} */
 function readFields(declared = {}) {
-  return Object.entries(declared).map(([name, value]) => {
-    const settings = typeof value === "string" ? { type: value } : value;
+  return Object.entries(declared).map(([name, settings]) => {
     const readers = sorted(settings.readers ?? []);
     return { name, settings, readers, columns: readFields(settings.lines) };
   });
@@ -198,13 +194,6 @@ function readTotal([name, { sum, count, by, where = {}, per = [] }], space, spac
   const used = [reference, lines, summed, tested, ...cells.per, month];
   const inputs = source.fields.filter((field) => used.includes(field));
   return { name, readers: [], source, reference, summed, condition, tested, ...cells, inputs };
-}
-
-/** Returns the names of all optional fields, also in lines. @param {Space[]} spaces */
-function optionalNames(spaces) {
-  const fields = spaces.flatMap((space) => space.fields);
-  const all = [...fields, ...fields.flatMap(({ columns }) => columns)];
-  return all.filter(({ settings }) => settings.optional).map(({ name }) => name);
 }
 
 /** @param {Space} space @param {string[]} nullable The fields for which absent means null. */

@@ -26,6 +26,8 @@ export const power = (/** @type {number} */ zeros) => 10n ** BigInt(zeros);
 export const magnitude = (/** @type {bigint} */ units) => (units < 0n ? -units : units);
 /** @param {string} one @param {string} other */
 export const byBytes = (one, other) => compare(bytes(one), bytes(other));
+/** Sorts by bytes, and drops repetitions. @param {Iterable<string>} names */
+export const sorted = (names) => [...new Set(names)].sort(byBytes);
 
 /** An exact number. Its digits fit into 63 bits, so that the program's arithmetic has room too. */
 export class Decimal {
@@ -97,8 +99,7 @@ function valueOf(json) {
   if (json instanceof JsonNumber) return Decimal.parse(json.text);
   if (Array.isArray(json)) return json.map(valueOf);
   if (json === null || typeof json !== "object") return json;
-  const names = Object.keys(json).sort(byBytes);
-  return new Map(names.map((name) => [name, valueOf(json[name])]));
+  return new Map(sorted(Object.keys(json)).map((name) => [name, valueOf(json[name])]));
 }
 
 /** @param {any} value @returns {string} */
