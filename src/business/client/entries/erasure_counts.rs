@@ -51,7 +51,7 @@ impl Entries {
             let condition = erasure_condition(self, &key).await?;
 
             // A title must remain the last condition.
-            let position = all.conditions.len() - usize::from(all.title().is_some());
+            let position = super::fields::end_of_conditions(&all);
             if !stated.contains_key(&condition.0) {
                 all.conditions.insert(position, condition);
             }

@@ -12,7 +12,9 @@
 use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_records::unstable::Cause;
-use consortium_records::{Condition, FieldError, FieldSet, Operation, Proposal, Update};
+use consortium_records::{
+    Condition, FieldError, FieldSet, Operation, Proposal, Transaction, Update,
+};
 
 use super::{Entries, Error};
 use crate::confidential::is_private;
@@ -67,25 +69,32 @@ impl Entries {
     /// Like [`Entries::without_secret_sets`] for an encoded update or its proposal. Any other
     /// `operation` is returned as it is.
     pub(super) async fn merge_secret_sets(&self, operation: Bytes) -> Result<Merged, Error> {
-        let unchanged = Merged {
-            operation: operation.clone(),
-            secret_sets_from: None,
-        };
-        let Some(update) = update_in(&operation) else {
-            return Ok(unchanged);
-        };
-        if self.serves_keyring() {
-            return Ok(unchanged);
-        }
+        self.merge_like(operation, None).await
+    }
 
-        let split = self.split_secret(update).await?;
-        if split.secret.is_empty() {
-            return Ok(unchanged);
+    /// Like [`Entries::merge_secret_sets`]. If there is a `first` attempt, it uses the versions
+    /// that this has read.
+    pub(super) async fn merge_like(
+        &self,
+        mut operation: Bytes,
+        first: Option<&[u8]>,
+    ) -> Result<Merged, Error> {
+        let mut secret_sets_from = None;
+        if let Some(update) = update_in(&operation)
+            && !self.serves_keyring()
+            && let split = self.split_secret(update).await?
+            && !split.secret.is_empty()
+        {
+            let values = match first {
+                Some(first) => self.values_of_attempt(&split, first).await?,
+                None => self.current_values(&split).await?,
+            };
+            operation = with_update(&operation, split.merge(values))?;
+            secret_sets_from = Some(split.first_condition());
         }
-        let merged = split.merge(self.current_values(&split).await?);
         Ok(Merged {
-            operation: with_update(&operation, merged)?,
-            secret_sets_from: Some(split.first_condition()),
+            operation,
+            secret_sets_from,
         })
     }
 
@@ -158,8 +167,7 @@ impl Split {
     /// Returns the position of the first condition on a secret record. They follow the caller's
     /// own, but a title must remain the last one.
     pub(super) fn first_condition(&self) -> usize {
-        let transaction = &self.public.transaction;
-        transaction.conditions.len() - usize::from(transaction.title().is_some())
+        end_of_conditions(&self.public.transaction)
     }
 
     /// Returns the update with a put of each secret record, which gets its one of `values`.
@@ -198,7 +206,7 @@ pub(super) fn update_in(operation: &[u8]) -> Option<Update> {
 }
 
 /// Returns `operation` with another `update`, which is an ordinary transaction if it has no sets.
-pub(super) fn with_update(operation: &[u8], update: Update) -> Result<Bytes, Error> {
+fn with_update(operation: &[u8], update: Update) -> Result<Bytes, Error> {
     let has_sets = !update.sets.is_empty();
     let changed = match Operation::from_bytes(operation) {
         Ok(Operation::Propose(old)) if has_sets => {
@@ -229,4 +237,9 @@ pub(super) fn unmet_index(result: &consortium_api::Outcome) -> Option<usize> {
 pub(super) fn failed(key: &Bytes, source: FieldError) -> Error {
     let key = key.clone();
     Error::Fields { key, source }
+}
+
+/// Returns where further conditions go, which is before the title.
+pub(super) fn end_of_conditions(transaction: &Transaction) -> usize {
+    transaction.conditions.len() - usize::from(transaction.title().is_some())
 }

@@ -92,9 +92,7 @@ impl Entries {
                 "an archive cannot be followed, so ask the members",
             ));
         };
-        if self.reader.trust().genesis().is_none() {
-            return Err(Error::NeedsGenesis);
-        }
+        self.reader.require_genesis()?;
 
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         let feed = live.members()?.changes(prefix, from, self.reader.trust())?;

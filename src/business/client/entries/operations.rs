@@ -70,9 +70,7 @@ impl Entries {
         if !self.reader.has_spaces() || !has_private_key(sealed) {
             return Ok(sealed.clone());
         }
-        if self.reader.trust().genesis().is_none() {
-            return Err(Error::NeedsGenesis);
-        }
+        self.reader.require_genesis()?;
         self.require_openable(sealed)?;
 
         let opened = Box::pin(self.reader.opener.open_transaction(sealed, signer)).await;

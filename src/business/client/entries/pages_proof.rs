@@ -36,9 +36,7 @@ impl Entries {
         for query in queries {
             query.to_bytes().map_err(Error::invalid)?;
         }
-        if self.reader.trust().genesis().is_none() {
-            return Err(Error::NeedsGenesis);
-        }
+        self.reader.require_genesis()?;
 
         let mut file = self.pages_of(queries, self.neighbours).await?;
         self.reader.origin().complete(file.proof_mut()).await?;

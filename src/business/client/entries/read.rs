@@ -91,10 +91,7 @@ impl Entries {
     /// Fails like [`Entries::read`], and with [`Error::Confidential`] if `prefix` selects among
     /// hidden names and there is no reader's key. A token must be allowed to read all keys.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, Error> {
-        let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        self.require_records()?;
-
-        let entries = self.source_of(&prefix).await?;
+        let (prefix, entries) = self.records_under(prefix.as_ref()).await?;
         let query = Query::List(Range::of(prefix), self.at);
         Box::pin(entries.listing(query)).await
     }
@@ -105,10 +102,7 @@ impl Entries {
     ///
     /// Fails like [`Entries::list`].
     pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Listing, Error> {
-        let key = Bytes::copy_from_slice(key.as_ref());
-        self.require_records()?;
-
-        let entries = self.source_of(&key).await?;
+        let (key, entries) = self.records_under(key.as_ref()).await?;
         let mut from = None;
         if self.at.is_some() {
             let then = entries.withholding().read(&key).await?;
@@ -127,10 +121,7 @@ impl Entries {
     ///
     /// Fails like [`Entries::list`].
     pub async fn histories(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, Error> {
-        let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        self.require_records()?;
-
-        let entries = self.source_of(&prefix).await?;
+        let (prefix, entries) = self.records_under(prefix.as_ref()).await?;
         Box::pin(entries.listing(Query::histories(prefix, self.at))).await
     }
 
@@ -142,10 +133,7 @@ impl Entries {
     ///
     /// Fails like [`Entries::histories`] and [`Entries::prove_queries`].
     pub async fn prove_histories(&self, prefix: impl AsRef<[u8]>) -> Result<PagesFile, Error> {
-        let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        self.require_records()?;
-
-        let entries = self.source_of(&prefix).await?;
+        let (prefix, entries) = self.records_under(prefix.as_ref()).await?;
         let query = Query::histories(prefix, self.at);
         let request = entries.request(query, QueryOptions::default()).await?;
         let stored = request.stored_query().clone();
@@ -275,9 +263,7 @@ impl Entries {
     /// Returns the entries from which to read the keys under `prefix`. In an archive, these are the
     /// closed books if it has them, so that no block needs to be executed.
     pub(super) async fn source_of(&self, prefix: &Bytes) -> Result<Self, Error> {
-        if self.reader.trust().genesis().is_none() {
-            return Err(Error::NeedsGenesis);
-        }
+        self.reader.require_genesis()?;
         self.require_entries()?;
 
         let book = self.reader.origin().book(prefix).await?;
@@ -458,6 +444,14 @@ impl Entries {
         };
         let key = entry.key.clone();
         Err(Error::NoValue { key, content })
+    }
+
+    /// Returns a copy of `prefix` and its source, for a query that only `records` answers.
+    async fn records_under(&self, prefix: &[u8]) -> Result<(Bytes, Self), Error> {
+        let prefix = Bytes::copy_from_slice(prefix);
+        self.require_records()?;
+        let entries = self.source_of(&prefix).await?;
+        Ok((prefix, entries))
     }
 }
 

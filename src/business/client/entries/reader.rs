@@ -127,6 +127,10 @@ impl Reader {
         &self.opener.pages
     }
 
+    pub(super) fn require_genesis(&self) -> Result<(), Error> {
+        self.trust().genesis().map(drop).ok_or(Error::NeedsGenesis)
+    }
+
     pub(super) fn trust(&self) -> &TrustRoot {
         self.origin().trust()
     }

@@ -61,8 +61,9 @@ impl Client {
             return self.submit_as(named, operation, wait).await;
         }
 
-        let salting = Salting::new(self, spaces, named.map(|(_, id)| id));
-        salting.submit(named, &operation).await
+        let mut salting = Salting::new(self, spaces, named.map(|(_, id)| id));
+        let sized = salting.sized_operation(&operation).await?;
+        self.submit_with(named, sized.into(), &salting.values).await
     }
 
     /// Returns `operation` with salted digests in place of its forgettable values, which are lost.
@@ -74,9 +75,9 @@ impl Client {
             return Ok(operation.to_vec());
         }
 
-        let mut salting = Salting::new(self, &spaces, None);
-        let salted = salting.operation(operation).await?;
-        Ok(salting.sized(&salted).unwrap_or(salted))
+        Salting::new(self, &spaces, None)
+            .sized_operation(operation)
+            .await
     }
 
     /// Returns `operation` with its size class and with salted digests that are derived from `id`,
@@ -89,8 +90,7 @@ impl Client {
         operation: &[u8],
     ) -> Result<(Bytes, Vec<Salted>), ClientError> {
         let mut salting = Salting::new(self, spaces, Some(id));
-        let salted = salting.operation(operation).await?;
-        let sized = salting.sized(&salted).unwrap_or(salted);
+        let sized = salting.sized_operation(operation).await?;
         Ok((sized.into(), salting.values))
     }
 
@@ -158,15 +158,10 @@ impl<'a> Salting<'a> {
         }
     }
 
-    /// Salts `operation`, uploads its values, and then submits it.
-    async fn submit(
-        mut self,
-        named: Option<(&Keystore, &str)>,
-        operation: &[u8],
-    ) -> Result<Submitted, ClientError> {
+    /// Returns `operation` with its salted digests and its size class.
+    async fn sized_operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
         let salted = self.operation(operation).await?;
-        let sized = self.sized(&salted).unwrap_or(salted).into();
-        self.client.submit_with(named, sized, &self.values).await
+        Ok(self.sized(&salted).unwrap_or(salted))
     }
 
     /// Returns the forms in which `operation` would have been signed on `chain`. An attempt

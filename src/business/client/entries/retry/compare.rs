@@ -122,7 +122,7 @@ impl Entries {
         let signed = &attempt.operation;
         let mut is_mismatch_proof = false;
         let rebuild = async {
-            let merged = self.merge_like(request.clone(), signed).await?;
+            let merged = self.merge_like(request.clone(), Some(&signed[..])).await?;
             let checked = self.check_request(merged.operation).await?;
             let mut rebuilt = Rebuilt {
                 keys: changed_keys(checked.operation()),

@@ -23,6 +23,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::unsaved::without_saving;
 use crate::confidential::{Form, is_private, join, split};
+use crate::entries::fields::end_of_conditions;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::path::{Executed, Request};
 use crate::entries::write::Action;
@@ -63,13 +64,8 @@ impl Terms {
         keys.cloned().collect()
     }
 
-    /// Returns where conditions are added, because a title must remain the last one.
-    fn end_of_conditions(&self) -> usize {
-        self.transaction.conditions.len() - usize::from(self.transaction.title().is_some())
-    }
-
     fn encode_with(mut self, conditions: Vec<(Bytes, Condition)>) -> Result<Bytes, Error> {
-        let end = self.end_of_conditions();
+        let end = end_of_conditions(&self.transaction);
         self.transaction.conditions.splice(end..end, conditions);
         join::<Error>(self.form, self.transaction).map_err(Error::of_confidential)
     }
@@ -308,7 +304,7 @@ pub(super) fn with_versions_of(operation: Bytes, first: &[u8]) -> Result<Bytes, 
     };
 
     let added = first.transaction.conditions.iter();
-    let mut added = added.skip(terms.end_of_conditions()).peekable();
+    let mut added = added.skip(end_of_conditions(&terms.transaction)).peekable();
     let mut conditions = Vec::new();
     for key in terms.unconditional_keys() {
         // A confidential key may have been signed as a hidden name.

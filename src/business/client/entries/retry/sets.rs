@@ -7,28 +7,16 @@ use consortium_engine_client::unstable::in_doubt;
 use consortium_records::{Condition, FieldSet, Query};
 
 use crate::confidential::split;
-use crate::entries::fields::{Merged, NewValue, failed, update_in, with_update};
+use crate::entries::fields::{NewValue, Split, failed};
 use crate::entries::{Content, Entries, Error};
 
 impl Entries {
-    /// Like [`Entries::merge_secret_sets`], with the versions that the `first` attempt has read.
-    pub(super) async fn merge_like(&self, operation: Bytes, first: &[u8]) -> Result<Merged, Error> {
-        let unchanged = Merged {
-            operation: operation.clone(),
-            secret_sets_from: None,
-        };
-        let Some(update) = update_in(&operation) else {
-            return Ok(unchanged);
-        };
-        if self.serves_keyring() {
-            return Ok(unchanged);
-        }
-
-        let parts = self.split_secret(update).await?;
-        if parts.secret.is_empty() {
-            return Ok(unchanged);
-        }
-
+    /// Returns the new values of the secret records, from the versions that `first` has read.
+    pub(in crate::entries) async fn values_of_attempt(
+        &self,
+        parts: &Split,
+        first: &[u8],
+    ) -> Result<Vec<NewValue>, Error> {
         let signed = split(first).map(|(_, transaction)| transaction);
         let conditions = signed.unwrap_or_default().conditions.into_iter();
         let mut conditions = conditions.skip(parts.first_condition());
@@ -44,10 +32,7 @@ impl Entries {
             });
         }
 
-        Ok(Merged {
-            operation: with_update(&operation, parts.merge(values))?,
-            secret_sets_from: Some(parts.first_condition()),
-        })
+        Ok(values)
     }
 
     /// Returns the value that `set` makes of version `number` of `key`. If the space no longer
