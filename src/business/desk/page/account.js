@@ -8,7 +8,7 @@ import { messageOf } from "./controls.js";
 import { FittedTable } from "./fitted.js";
 import { count, number } from "./locale.js";
 import { Query } from "./query.js";
-import { spaceNamed } from "./session.js";
+import { byName, spaceNamed } from "./session.js";
 
 /** @import { Row, Rows, Space } from "./types.js" */
 /** @typedef {{space: Space, query: Query, found?: Rows, failure?: unknown}} Related */
@@ -23,7 +23,7 @@ export function totalsOf(space, row) {
   const tile = (/** @type {string} */ label, /** @type {Node | string} */ value) =>
     el("div", { class: "card" }, el("dt", {}, label), el("dd", {}, value));
   const tiles = row.totals.map(({ name, value }) => {
-    const total = space.totals.find((declared) => declared.name === name);
+    const total = byName(space.totals, name);
     const shown =
       value === undefined ? soft("Not available") : figure(value, total);
     return tile(labelOf(total ?? name), shown);
@@ -83,7 +83,7 @@ export function relatedSection(related) {
   if (found?.known_count === 0 && found.gaps.length === 0) return null;
 
   const { field } = query.filters[0];
-  const reference = labelOf(space.fields.find(({ name }) => name === field) ?? field);
+  const reference = labelOf(byName(space.fields, field) ?? field);
   const title = link(query.address(), `${labelOf(space)} with this ${reference.toLowerCase()}`);
   if (!found) return el("section", {}, el("h2", {}, title), remark(messageOf(failure)));
 

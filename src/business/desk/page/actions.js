@@ -8,7 +8,7 @@ import { moment } from "./cells.js";
 import { action } from "./controls.js";
 import { openAction } from "./form.js";
 import { count, dayInWords } from "./locale.js";
-import { session } from "./session.js";
+import { byName, session } from "./session.js";
 
 /** @import { Deadline, Row, Space } from "./types.js" */
 
@@ -42,7 +42,7 @@ export function shownDeadline({ due, due_date: day }) {
 /** @param {Space} space @param {Row} row @param {() => void} onDone */
 export function actionsOf(space, row, onDone) {
   const all = (row.actions ?? []).map((open) => {
-    const declared = space.actions.find(({ name }) => name === open.name);
+    const declared = byName(space.actions, open.name);
     if (!declared) return null;
 
     const begin = () => openAction({ action: declared, space, row }, onDone);

@@ -11,8 +11,8 @@ import { listed, short, words } from "../shown.js";
 import { folded } from "../values.js";
 import { OWN_ZONE } from "./actions.js";
 import { hasCode, readFile, request } from "./api.js";
-import { company, companyName, moment, shownValue, signer } from "./cells.js";
-import { action, Dialog, messageOf, toast, warning } from "./controls.js";
+import { bareField, company, companyName, moment, shownValue, signer } from "./cells.js";
+import { action, bullets, Dialog, messageOf, titled, toast, warning } from "./controls.js";
 import { redraw, topBar } from "./layout.js";
 import { count } from "./locale.js";
 import { isAway, onChange, readInbox, session } from "./session.js";
@@ -34,8 +34,7 @@ const CONDITIONS_UNFOLDED_MAX = 3;
 const SUMMARY_LINES_MAX = 5;
 /** The feed tells of neither drafts nor approvals, so the page asks this often. */
 const REFRESH_MS = 3000;
-/** @type {Field} */
-const DOCUMENT = { name: "", type: "document", is_optional: false, is_fixed: false, readers: [] };
+const DOCUMENT = bareField("", "document");
 
 /** @param {string} id */
 const pathOf = (id) => `v1/agreements/${encodeURIComponent(id)}`;
@@ -115,31 +114,24 @@ function lapsedApprovals({ lapsed_approvals: names }) {
 
 /** @param {Agreement} it */
 function summary(it) {
-  const lines = it.summary.slice(0, SUMMARY_LINES_MAX).map(({ line, present_values: present }) =>
-    el(
-      "li",
-      {},
-      words(line),
-      present.map((value) => el("div", {}, words(value))),
-    ),
-  );
+  const ownLine = (/** @type {string} */ value) => el("div", {}, words(value));
+  /** @type {Content[][]} */
+  const lines = it.summary
+    .slice(0, SUMMARY_LINES_MAX)
+    .map((group) => [words(group.line), group.present_values.map(ownLine)]);
   const rest = it.summary.slice(SUMMARY_LINES_MAX).reduce((sum, group) => sum + group.count, 0);
-  if (rest > 0) lines.push(el("li", {}, `changes to ${count(rest, "more record")}, shown above`));
-  return lines.length > 0 && [el("h2", {}, "In short"), el("ul", { class: "sentences" }, lines)];
+  if (rest > 0) lines.push([`changes to ${count(rest, "more record")}, shown above`]);
+  return lines.length > 0 && titled("In short", bullets(lines, { class: "sentences" }));
 }
 
 /** @param {string[]} all @returns {Content} */
 function conditions(all) {
   if (all.length === 0) return null;
-  const list = () =>
-    el(
-      "ul",
-      { class: "sentences" },
-      all.map((it) => el("li", {}, words(it, "\n"))),
-    );
+  const lines = all.map((it) => [words(it, "\n")]);
+  const list = () => bullets(lines, { class: "sentences" });
   const body =
     all.length > CONDITIONS_UNFOLDED_MAX ? folded(count(all.length, "condition"), list) : list();
-  return [el("h2", {}, "It takes effect only if"), body];
+  return titled("It takes effect only if", body);
 }
 
 /** @param {Agreement} it */
@@ -307,7 +299,7 @@ class AgreementView {
       signatures(it),
       approvals,
       documents,
-      isOpen && [el("h2", {}, "Deadline"), el("p", {}, moment(it.deadline), ` (${OWN_ZONE})`)],
+      isOpen && titled("Deadline", el("p", {}, moment(it.deadline), ` (${OWN_ZONE})`)),
       el("h2", {}, "Id"),
       el("p", {}, short(it.id)),
     );

@@ -14,7 +14,7 @@ import { privateMark, sign } from "../values.js";
 import { action, warning } from "./controls.js";
 import { FittedTable } from "./fitted.js";
 import { amount, count, dayInWords, NUMBER, timeInWords } from "./locale.js";
-import { session, spaceNamed } from "./session.js";
+import { byName, session, spaceNamed } from "./session.js";
 import { thumbnail } from "./thumbnails.js";
 import { localFiles } from "./uploads.js";
 
@@ -100,20 +100,32 @@ export const isSame = (a, b) => JSON.stringify(a ?? null) === JSON.stringify(b ?
 /** @param {Field | undefined} field */
 export const isNumeric = (field) => field?.type === "integer" || field?.type === "decimal";
 
+/**
+ * Describes a value that no rulebook declares, so that it can be shown or entered like a field.
+ * @param {string} name @param {Field["type"]} type @returns {Field}
+ */
+export const bareField = (name, type = "text") => ({
+  name,
+  type,
+  is_optional: false,
+  is_fixed: false,
+  readers: [],
+});
+
 /** @type {WeakMap<Space, Field[]>} */
 const TOTAL_COLUMNS = new WeakMap();
 
 /** Returns the totals of `space` as fields, which a list can show. @param {Space} space */
 export function totalColumns(space) {
-  /** @type {Pick<Field, "type" | "is_optional" | "is_fixed" | "readers">} */
-  const common = { type: "decimal", is_optional: false, is_fixed: true, readers: [] };
-  const columns = TOTAL_COLUMNS.get(space) ?? space.totals.map((own) => ({ ...own, ...common }));
+  const columns =
+    TOTAL_COLUMNS.get(space) ??
+    space.totals.map((own) => ({ ...own, ...bareField(own.name, "decimal") }));
   TOTAL_COLUMNS.set(space, columns);
   return columns;
 }
 
 /** Returns the field whose figure stands for a record. @param {Space | undefined} space */
-export const amountField = (space) => space?.fields.find(({ name }) => name === space.amount);
+export const amountField = (space) => byName(space?.fields, space?.amount);
 
 /** @param {string} space @param {string} key */
 export const recordAddress = (space, key) => to("record", `${space}/${key}`);
@@ -329,7 +341,7 @@ export function shownValue(field, value, showing = {}) {
  * @param {string} name @param {Field | undefined} field @param {Showing} showing
  */
 export function shownField(record, name, field, showing) {
-  const hidden = record.hidden_fields?.find((it) => it.name === name);
+  const hidden = byName(record.hidden_fields, name);
   return hidden ? hiddenMark(hidden) : shownValue(field, valueIn(record.fields, name), showing);
 }
 

@@ -40,6 +40,25 @@ export const warning = (lead, ...content) =>
     el("div", {}, el("strong", {}, lead), " ", ...content),
   );
 
+/** @param {unknown} error */
+export const toastFailure = (error) => toast(messageOf(error), "warning");
+
+/** @param {Element} element @param {Content[]} content */
+export const fill = (element, ...content) => element.replaceChildren(...nodes(content));
+
+/** @param {Content[][]} items @param {Record<string, string>} attributes */
+export function bullets(items, attributes = {}) {
+  const each = items.map((item) => el("li", {}, ...item));
+  return el("ul", attributes, each);
+}
+
+/** @param {Content} title @param {Content[]} content */
+export const titled = (title, ...content) => nodes([el("h2", {}, title), ...content]);
+
+/** @param {string} name @param {IconName} picture @param {() => unknown} work */
+export const iconButton = (name, picture, work) =>
+  action(null, work, { look: "quiet", picture, name });
+
 /**
  * Returns a button that ignores further clicks while its work runs, and reports a failure.
  * @param {Content} label @param {() => unknown} work
@@ -63,7 +82,7 @@ export function action(label, work, { look = "", picture, name } = {}) {
     } catch (error) {
       const alert = button.closest("dialog")?.querySelector(".dialog-alert");
       if (alert) alert.replaceChildren(warning("That failed.", messageOf(error)));
-      else toast(messageOf(error), "warning");
+      else toastFailure(error);
     } finally {
       button.ariaDisabled = null;
     }
@@ -113,11 +132,7 @@ export class Dialog {
 
   /** @param {"panel" | "wide" | "small"} look */
   constructor(look) {
-    const close = action(null, () => this.close(), {
-      look: "quiet",
-      picture: "close",
-      name: "Close",
-    });
+    const close = iconButton("Close", "close", () => this.close());
     this.element = el(
       "dialog",
       { class: look, "aria-labelledby": this.#title.id },
@@ -137,9 +152,9 @@ export class Dialog {
 
   /** @param {Content} title @param {Content[]} body @param {Content[]} buttons */
   show(title, body, buttons) {
-    this.#title.replaceChildren(...nodes([title]));
-    this.#body.replaceChildren(...nodes(body));
-    this.#buttons.replaceChildren(...nodes(buttons));
+    fill(this.#title, title);
+    fill(this.#body, ...body);
+    fill(this.#buttons, ...buttons);
     this.#body.scrollTop = 0;
     this.alert(null);
     if (!this.element.open && !this.signal.aborted) this.element.showModal();
@@ -165,7 +180,7 @@ export class Dialog {
 
   /** Shows a message above the buttons, in place of the previous one. @param {Content} content */
   alert(content) {
-    this.#alert.replaceChildren(...nodes([content]));
+    fill(this.#alert, content);
   }
 
   /** Returns a button that closes the dialog. */

@@ -9,15 +9,16 @@
 // If a change names other readers, the person decides what happens to each private value, because
 // the desk never shows a value to another company unless the change states it.
 
-import { el, nodes, renew, soft } from "../dom.js";
+import { el, renew, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { words } from "../shown.js";
 import { ApiError, inSpace, readRecord } from "./api.js";
-import { amountField, companyName, exact, isSame, joined, labelOf } from "./cells.js";
+import { amountField, bareField, companyName, exact, isSame, joined, labelOf } from "./cells.js";
 import { shownField, shownValue, valueIn } from "./cells.js";
-import { choice, uniqueId } from "./controls.js";
+import { choice, fill, uniqueId } from "./controls.js";
 import { inputFor, longText, newKeyInput } from "./inputs.js";
 import { count } from "./locale.js";
+import { byName } from "./session.js";
 import { inTurns } from "./waiting.js";
 
 /** @import { Content } from "../dom.js" */
@@ -32,20 +33,11 @@ const TEXT = "_text";
 /** Each value that is passed on needs its own change, and a write has at most this many. */
 const PASSED_ON_MAX = 256;
 
-/** @param {string} name @returns {Field} */
-const textField = (name) => ({
-  name,
-  type: "text",
-  is_optional: false,
-  is_fixed: false,
-  readers: [],
-});
-
 /** Says who can read a field, unless it is public. @param {Space} space @param {string} name */
 function readersInWords({ fields }, name) {
-  const readers = fields.find((field) => field.name === name)?.readers ?? [];
+  const readers = byName(fields, name)?.readers ?? [];
   const names = readers.map((reader) => {
-    const field = fields.find((other) => other.name === reader);
+    const field = byName(fields, reader);
     return field ? `the ${labelOf(field).toLowerCase()}` : companyName(reader);
   });
   return names.length > 0 ? `Only ${joined(names)} can read this.` : "";
@@ -115,12 +107,12 @@ class FormField {
   /** @param {string} sentence It is empty for a public field. */
   showReaders(sentence) {
     const content = sentence ? [icon("lock"), " ", words(sentence), " "] : [];
-    this.#readers.replaceChildren(...nodes(content));
+    fill(this.#readers, content);
   }
 
   /** @param {Content} problem */
   showProblem(problem) {
-    this.#problem.replaceChildren(...nodes([problem]));
+    fill(this.#problem, problem);
     this.input.control.ariaInvalid = problem ? "true" : null;
   }
 }
@@ -146,7 +138,7 @@ class Handover extends FormField {
       : "The new readers will see what you pass on or set.";
     const control = choice({}, options);
     super(
-      { ...textField(`_${field.name}`), description },
+      { ...bareField(`_${field.name}`), description },
       `Present ${labelOf(field).toLowerCase()}`,
       { element: control, control, read: () => control.value || undefined },
       false,
@@ -240,10 +232,10 @@ export class Draft {
 
     if (step) this.#addSubject(step);
     else if (isNew && !disputed && !space.key_template) {
-      this.#add(textField(KEY), "Key", newKeyInput());
+      this.#add(bareField(KEY), "Key", newKeyInput());
     }
     if (space.fields.length === 0)
-      this.#add(textField(TEXT), "Value", longText(rows[0]?.text ?? ""));
+      this.#add(bareField(TEXT), "Value", longText(rows[0]?.text ?? ""));
     const asked = step?.action.asks.flatMap((name) =>
       space.fields.filter((field) => field.name === name),
     );

@@ -5,7 +5,7 @@ import { el, remark } from "../dom.js";
 import { words } from "../shown.js";
 import { inSpace, request } from "./api.js";
 import { companyName, exact, joined, labelOf } from "./cells.js";
-import { action, Dialog, toast, warning } from "./controls.js";
+import { action, Dialog, titled, toast, warning } from "./controls.js";
 
 /** @import { Erased, Row, Space } from "./types.js" */
 
@@ -70,5 +70,5 @@ export function erasureOf(space, row, /** @type {() => void} */ onDone) {
   const offer = obstacle
     ? el("p", { class: "soft sentence" }, words(obstacle))
     : action("Erase…", () => confirmErasure(space, row, onDone));
-  return [el("h2", {}, "Personal data"), hint, offer];
+  return titled("Personal data", hint, offer);
 }

@@ -8,7 +8,7 @@ import { sha256Of } from "../sha256.js";
 import { digest, words } from "../shown.js";
 import { download, inSpace } from "./api.js";
 import { company, exact, moment, valueIn } from "./cells.js";
-import { action, messageOf, toast } from "./controls.js";
+import { action, toast, toastFailure } from "./controls.js";
 import { timeInWords } from "./locale.js";
 import { session } from "./session.js";
 
@@ -40,7 +40,7 @@ export function evidenceOf(space, row) {
   const printWithProof = async () => {
     // A person who may not have the proof can still print.
     if (!space.has_hidden_fields)
-      await saveProof().catch((error) => toast(messageOf(error), "warning"));
+      await saveProof().catch(toastFailure);
     print();
   };
 

@@ -3,9 +3,10 @@
 
 import { el, note, soft } from "../dom.js";
 import { clipped } from "../grid.js";
-import { isNumeric, labelOf, shownValue, totalColumns } from "./cells.js";
-import { action, choice, Dialog } from "./controls.js";
+import { bareField, isNumeric, labelOf, shownValue, totalColumns } from "./cells.js";
+import { choice, Dialog, iconButton } from "./controls.js";
 import { inputFor } from "./inputs.js";
+import { byName } from "./session.js";
 
 /** @import { Filter } from "./query.js" */
 /** @import { Field, Space } from "./types.js" */
@@ -29,15 +30,7 @@ const OPERATORS_OF_DATES = new Map([
   ["le", "is on or before"],
 ]);
 const WITHOUT_VALUE = ["present", "empty"];
-/** @type {Field} */
-const KEY = {
-  name: "_key",
-  label: "Key",
-  type: "text",
-  is_optional: false,
-  is_fixed: true,
-  readers: [],
-};
+const KEY = { ...bareField("_key"), label: "Key" };
 
 /** @param {Field | undefined} field */
 const isDate = (field) => field?.type === "date" || field?.type === "time";
@@ -58,7 +51,7 @@ function operatorsFor(field) {
 /** @param {Space} space @param {Filter} filter @param {() => void} remove */
 export function filterChip(space, { field, operator, value }, remove) {
   const fields = [...space.fields, ...totalColumns(space), KEY];
-  const declared = fields.find(({ name }) => name === field);
+  const declared = byName(fields, field);
   const typed = declared?.type === "boolean" ? value === "true" : value;
   const name = `Remove the filter on ${labelOf(declared ?? field)}`;
   return el(
@@ -73,7 +66,7 @@ export function filterChip(space, { field, operator, value }, remove) {
       " ",
       value && shownValue(declared, typed, { isBrief: true }),
     ),
-    action(null, remove, { look: "quiet", picture: "close", name }),
+    iconButton(name, "close", remove),
   );
 }
 

@@ -9,10 +9,10 @@ import { listed, words } from "../shown.js";
 import { folded } from "../values.js";
 import { ApiError, request } from "./api.js";
 import { companyName, isSame, labelOf, recordAddress, valueIn } from "./cells.js";
-import { action, choice, Dialog, toast, warning } from "./controls.js";
+import { action, bullets, choice, Dialog, toast, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
 import { explanationOf } from "./problems.js";
-import { approvalNote, showReview } from "./review.js";
+import { approvalNote, lacksOnlyConsent, showReview } from "./review.js";
 import { onChange, readSession, session, spaceNamed } from "./session.js";
 import { withStoredFiles } from "./uploads.js";
 import { inTurns, Latest, TYPING_MS } from "./waiting.js";
@@ -39,12 +39,7 @@ export const mayChange = (space) => mayCreate(space) && space.mode !== "once";
 /** @param {Space} space */
 function rulesOf(space) {
   const { rules } = space;
-  const list = () =>
-    el(
-      "ul",
-      {},
-      rules.map((rule) => el("li", {}, words(rule.message))),
-    );
+  const list = () => bullets(rules.map((rule) => [words(rule.message)]));
   return (
     rules.length > 0 &&
     el("div", { class: "aside" }, folded(`The rules of ${labelOf(space)}`, list))
@@ -214,7 +209,7 @@ class Form {
 
   /** People also press Escape to close a list of suggestions. @param {Event} event */
   #onEscape(event) {
-    const hasInput = this.#drafts.some((draft) => draft.fields.some((field) => field.isChanged));
+    const hasInput = this.#fields.some((field) => field.isChanged);
     if (event.target !== this.#dialog.element || !hasInput || this.#hasWarned) return;
     event.preventDefault();
     this.#hasWarned = true;
@@ -268,8 +263,12 @@ class Form {
     this.#dialog.alert(null);
   }
 
+  get #fields() {
+    return this.#drafts.flatMap((draft) => draft.fields);
+  }
+
   #doubtfulFields() {
-    return this.#drafts.flatMap((draft) => draft.fields).filter((field) => field.doubt);
+    return this.#fields.filter((field) => field.doubt);
   }
 
   #onInput() {
@@ -277,7 +276,7 @@ class Form {
     const tryQuietly = async (/** @type {AbortSignal} */ signal) => {
       // The desk would judge a guess. The person may still be typing, so only the review objects.
       if (this.#doubtfulFields().length > 0) {
-        for (const field of this.#drafts.flatMap((draft) => draft.fields)) {
+        for (const field of this.#fields) {
           if (!field.doubt) field.showProblem(null);
         }
         for (const draft of this.#drafts) draft.showComputed({});
@@ -385,8 +384,7 @@ class Form {
     }
 
     const { problem, planned } = await tryDrafts([...this.#drafts]);
-    const needsApproval = problem?.code === "needs_approval";
-    if (problem && !problem.partners?.length && !needsApproval) {
+    if (problem && !lacksOnlyConsent(problem)) {
       this.#showProblem(problem, planned)?.input.control.focus();
       return;
     }
@@ -402,8 +400,7 @@ class Form {
         const isFinal = Object.keys(filled).every((name) => Object.hasOwn(change.fields, name));
         return termOf(change, rows, isFinal ? key : "");
       }),
-      partners: problem?.partners ?? [],
-      needsApproval,
+      problem,
       onBack: (refusal) => {
         this.show();
         if (refusal) this.#showProblem(refusal, planned);

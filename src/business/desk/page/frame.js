@@ -9,7 +9,7 @@ import { words } from "../shown.js";
 import { text } from "../bytes.js";
 import { request } from "./api.js";
 import { avatar, companyName, labelOf } from "./cells.js";
-import { action, toasts, warning } from "./controls.js";
+import { iconButton, toasts, warning } from "./controls.js";
 import { number } from "./locale.js";
 import { onChange, session } from "./session.js";
 
@@ -80,7 +80,7 @@ export function showFrame(signal) {
     "div",
     { class: "person" },
     el("div", {}, el("div", {}, words(name)), soft("signs for ", words(companyName(company)))),
-    action(null, signOut, { look: "quiet", picture: "leave", name: "Sign out" }),
+    iconButton("Sign out", "leave", signOut),
   );
   showShell({
     brand: el(

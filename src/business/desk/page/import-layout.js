@@ -1,11 +1,12 @@
 // @ts-check
 // Lets a person correct the layout that the desk proposes for a spreadsheet, and save it.
 
-import { el, nodes, remark, soft } from "../dom.js";
+import { el, remark, soft } from "../dom.js";
 import { clipped } from "../grid.js";
 import { inSpace, request } from "./api.js";
 import { labelOf, valueIn } from "./cells.js";
-import { action, choice, toast } from "./controls.js";
+import { action, choice, fill, toast } from "./controls.js";
+import { byName } from "./session.js";
 
 /** @import { Field, Space } from "./types.js" */
 /**
@@ -151,7 +152,7 @@ export class LayoutEditor {
       el("div", { class: "import-settings" }, this.#fileSettings().map(captioned)),
       hasColumns && [this.#columnTable(), this.#constants, this.#skipping(), this.#saving()],
     ];
-    this.element.replaceChildren(...nodes(parts));
+    fill(this.element, ...parts);
     this.#showConstants();
 
     for (const control of this.element.querySelectorAll("[aria-label]"))
@@ -221,7 +222,7 @@ export class LayoutEditor {
   /** @param {Column} column @param {number} number */
   #columnControls(column, number) {
     const { layout, space } = this;
-    const declared = space.fields.find(({ name }) => name === layout.lines)?.lines ?? space.fields;
+    const declared = byName(space.fields, layout.lines)?.lines ?? space.fields;
     const fields = declared.map(optionFor);
     fields.push(["", "Leave out"]);
     // A column without a heading has no field either.
@@ -271,7 +272,7 @@ export class LayoutEditor {
       }),
     );
     const lead = open.length > 0 && remark("Values for the fields that have no column:");
-    this.#constants.replaceChildren(...nodes([lead, controls.map(captioned)]));
+    fill(this.#constants, lead, controls.map(captioned));
   }
 
   #skipping() {

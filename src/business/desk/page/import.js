@@ -9,11 +9,13 @@ import { listed, words } from "../shown.js";
 import { hasCode, inSpace, readRecord, request } from "./api.js";
 import { columnsFor, isNumeric, isSame, labelOf, replacement } from "./cells.js";
 import { company, companyName, shownField, shownValue, valueIn } from "./cells.js";
-import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
+import { action, bullets, choice, Dialog, messageOf, toast } from "./controls.js";
+import { toastFailure, warning } from "./controls.js";
 import { termOf } from "./draft.js";
 import { LayoutEditor, setting } from "./import-layout.js";
 import { count, number, TIME_ZONE } from "./locale.js";
 import { approvalNote, showReview } from "./review.js";
+import { byName } from "./session.js";
 import { inTurns, Latest, pause } from "./waiting.js";
 
 /** @import { Tone } from "../dom.js" */
@@ -66,21 +68,17 @@ const agreementNote = (parties) =>
 /** @param {Import["problems"]} problems @param {LayoutEditor} editor */
 function problemList(problems, editor) {
   const hasColumns = editor.layout.columns.length > 0;
-  const items = problems.map(({ line, cell, field, message, may_be_subtotal }) =>
-    el(
-      "li",
-      {},
-      line !== undefined && [`Line ${number(line)}`, cell && `, cell ${cell}`, ": "],
-      field && [words(field), ": "],
-      words(message),
-      hasColumns &&
-        line !== undefined && [
-          action(`Skip line ${line}`, () => editor.skip(line)),
-          may_be_subtotal && action(`Skip rows like line ${line}`, () => editor.skipLike(line)),
-        ],
-    ),
-  );
-  const list = el("ul", { class: "problems", tabindex: "0" }, items);
+  const items = problems.map(({ line, cell, field, message, may_be_subtotal }) => [
+    line !== undefined && [`Line ${number(line)}`, cell && `, cell ${cell}`, ": "],
+    field && [words(field), ": "],
+    words(message),
+    hasColumns &&
+      line !== undefined && [
+        action(`Skip line ${line}`, () => editor.skip(line)),
+        may_be_subtotal && action(`Skip rows like line ${line}`, () => editor.skipLike(line)),
+      ],
+  ]);
+  const list = bullets(items, { class: "problems", tabindex: "0" });
   return warning("Nothing is imported until these problems are fixed.", list);
 }
 
@@ -88,27 +86,25 @@ function problemList(problems, editor) {
 function removalList({ removals }) {
   if (removals.length === 0) return null;
 
-  const items = removals.map(({ field, records }) =>
-    el("li", {}, labelOf(field), ` of ${count(records, "record")}`),
-  );
+  const items = removals.map(({ field, records }) => [
+    labelOf(field),
+    ` of ${count(records, "record")}`,
+  ]);
   const advice = el("p", {}, "To keep them, choose “Update these columns” above.");
-  return warning("This removes values.", el("ul", {}, items), advice);
+  return warning("This removes values.", bullets(items), advice);
 }
 
 /** Says who can read private values after the import, but not before. @param {Preview} preview */
 function readerList({ new_readers }) {
   if (new_readers.length === 0) return null;
 
-  const items = new_readers.map(({ company, fields, records }) =>
-    el(
-      "li",
-      {},
-      [words(companyName(company)), " becomes a reader of "],
-      listed(fields.map((name) => labelOf(name))),
-      ` in ${count(records, "record")}`,
-    ),
-  );
-  return warning("This shares private fields.", el("ul", {}, items));
+  const items = new_readers.map(({ company, fields, records }) => [
+    words(companyName(company)),
+    " becomes a reader of ",
+    listed(fields.map(labelOf)),
+    ` in ${count(records, "record")}`,
+  ]);
+  return warning("This shares private fields.", bullets(items));
 }
 
 /** @param {string[]} notes */
@@ -189,7 +185,7 @@ function sampleTable(space, { sample, rows }) {
 
 /** Shows the rows that became lines. @param {Space} space @param {Preview} preview */
 function sampleLines(space, { sample }, /** @type {string | undefined} */ name) {
-  const field = space.fields.find((field) => field.name === name);
+  const field = byName(space.fields, name);
   return field && sample.map((row) => shownValue(field, valueIn(row.fields, field.name)));
 }
 
@@ -310,8 +306,7 @@ function openImport(space, file, onDone) {
     showReview(dialog, {
       changes,
       terms: changes.map((change) => termOf(change, [], "")),
-      partners: parties,
-      needsApproval: parties.length === 0,
+      problem: parties.length > 0 ? { partners: parties } : { code: "needs_approval" },
       onBack: show,
       onDone,
     });
@@ -333,7 +328,7 @@ function openImport(space, file, onDone) {
     refresh();
   };
   show();
-  editor.offerSaved().catch((error) => toast(messageOf(error), "warning"));
+  editor.offerSaved().catch(toastFailure);
 }
 
 /** Asks for a file to import. @param {Space} space @param {() => void} onDone */

@@ -3,7 +3,7 @@
 
 import { el, soft } from "../dom.js";
 import { isNumeric, isSame, labelOf, valueIn } from "./cells.js";
-import { action, announceInput } from "./controls.js";
+import { action, announceInput, iconButton } from "./controls.js";
 import { dropZone } from "./file-inputs.js";
 import { FittedTable } from "./fitted.js";
 import { count } from "./locale.js";
@@ -97,11 +97,7 @@ export class LinesInput {
       this.#more.focus();
       announceInput(this.element);
     };
-    const button = action(null, remove, {
-      look: "quiet",
-      picture: "close",
-      name: "Remove the line",
-    });
+    const button = iconButton("Remove the line", "close", remove);
     const row = this.table.add([...inputs.map((input) => input.element), button]);
     const line = { inputs, initial, row };
     this.#lines.push(line);

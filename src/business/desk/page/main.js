@@ -2,13 +2,13 @@
 // Starts the desk's page, and shows the view that the address names.
 
 import { text } from "../bytes.js";
-import { el, link, nodes } from "../dom.js";
+import { el, link } from "../dom.js";
 import { here, to } from "../places.js";
 import { about } from "./about.js";
 import { agreement } from "./agreement.js";
 import { connection, hasCode } from "./api.js";
 import { companyName } from "./cells.js";
-import { action, messageOf, toast, warning } from "./controls.js";
+import { action, fill, messageOf, toast, warning } from "./controls.js";
 import { drawMenu, main, showFrame, view } from "./frame.js";
 import { inbox } from "./inbox.js";
 import { emptyState, topBar } from "./layout.js";
@@ -55,7 +55,7 @@ async function show(takesFocus) {
   const content = await draw({ subject, options: place.options, signal }).catch(failure);
   if (signal.aborted) return;
 
-  view.replaceChildren(...nodes(content));
+  fill(view, ...content);
   main.ariaBusy = "false";
   // Browsers keep titles in their history on disk, so a title names no record.
   document.title = `${companyName(session.me.company)} · Desk`;

@@ -4,7 +4,7 @@
 import { el } from "../dom.js";
 import { words } from "../shown.js";
 import { labelOf, shownValue } from "./cells.js";
-import { session, spaceNamed } from "./session.js";
+import { byName, session, spaceNamed } from "./session.js";
 
 /** @import { Problem, Space } from "./types.js" */
 
@@ -24,7 +24,7 @@ export function inLabels(message, space) {
 
   const fields = (space?.fields ?? []).flatMap((field) => [field, ...(field.lines ?? [])]);
   const relabel = (/** @type {string} */ word) => {
-    const declared = fields.find(({ name }) => name === word) ?? spaceNamed(word);
+    const declared = byName(fields, word) ?? spaceNamed(word);
     return declared ? labelOf(declared) : word;
   };
   return words(message.replace(NAME, relabel), "\n");
@@ -34,7 +34,7 @@ export function inLabels(message, space) {
 export function explanationOf(problem) {
   const space = spaceNamed(problem.space);
   if (problem.field && problem.computed_value !== undefined) {
-    const field = space?.fields.find(({ name }) => name === problem.field);
+    const field = byName(space?.fields, problem.field);
     const value = shownValue(field, problem.computed_value);
     return [labelOf(field ?? problem.field), " is now ", value, ", so review it again."];
   }

@@ -9,7 +9,7 @@ import { actionsOf } from "./actions.js";
 import { documentsOf, inSpace, request } from "./api.js";
 import { columnsFor, exact, isSame, labelOf, moment, replacement } from "./cells.js";
 import { isUnchecked, shownField, shownValue, signer, valueIn } from "./cells.js";
-import { action, Dialog, warning } from "./controls.js";
+import { action, Dialog, titled, warning } from "./controls.js";
 import { termOf } from "./draft.js";
 import { erasureOf } from "./erasure.js";
 import { evidenceOf } from "./evidence.js";
@@ -17,7 +17,7 @@ import { mayChange, openCorrection, openForm } from "./form.js";
 import { redraw, topBar, whyReadOnly } from "./layout.js";
 import { inLabels } from "./problems.js";
 import { isOutOfDate } from "./query.js";
-import { showReview } from "./review.js";
+import { lacksOnlyConsent, showReview } from "./review.js";
 import { onChange, spaceNamed } from "./session.js";
 
 /** @import { Related } from "./account.js" */
@@ -173,22 +173,19 @@ async function mayDelete(/** @type {Space} */ space, /** @type {Row} */ row) {
   // If there is no answer, the button stays and reports what is wrong.
   const trial = await tryDeletion(space, row, AbortSignal.timeout(TRIAL_MS)).catch(() => null);
   const problem = trial?.problem;
-  if (!problem) return true;
-  return ["changed", "needs_approval"].includes(problem.code) || Boolean(problem.partners?.length);
+  return !problem || problem.code === "changed" || lacksOnlyConsent(problem);
 }
 
 /** @param {Space} space @param {Row} row @param {() => void} onDone */
 async function reviewDeletion(space, row, onDone) {
   const { change, problem } = await tryDeletion(space, row);
-  const needsApproval = problem?.code === "needs_approval";
-  if (problem && !problem.partners?.length && !needsApproval) throw new Error(problem.message);
+  if (problem && !lacksOnlyConsent(problem)) throw new Error(problem.message);
 
   const terms = [termOf(change, [row], row.key)];
   showReview(new Dialog("panel"), {
     changes: [change],
     terms,
-    partners: problem?.partners ?? [],
-    needsApproval,
+    problem,
     onDone,
   });
 }
@@ -233,10 +230,10 @@ function page(space, row, history, isDeletable, related, reload) {
       el("h2", {}, "Signed by"),
       ...row.signers.map((by) => el("p", {}, signer(by))),
     ],
-    row.time && [el("h2", {}, "Last change"), el("p", {}, moment(row.time))],
-    evidence.caution && [el("h2", {}, "Proof"), evidence.caution],
+    row.time && titled("Last change", el("p", {}, moment(row.time))),
+    evidence.caution && titled("Proof", evidence.caution),
     erasureOf(space, row, reload),
-    space.write_obstacle && [el("h2", {}, "Read only"), whyReadOnly(space)],
+    space.write_obstacle && titled("Read only", whyReadOnly(space)),
   );
   return [
     topBar(exact(key), { parent: [to("space", space.name), labelOf(space)], buttons }),

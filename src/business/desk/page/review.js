@@ -14,13 +14,13 @@ import { shownTerms } from "./terms.js";
 
 /** @import { Dialog } from "./controls.js" */
 /** @import { Change, Decided, Problem, Term } from "./types.js" */
+/** @typedef {Partial<Pick<Problem, "code" | "partners">>} Lack */
 /**
  * @typedef {object} Review
  * @property {Change[]} changes
  * @property {{path: string, body: object}} [call] The action that makes the changes, if any.
  * @property {Term[]} terms The same changes, for people.
- * @property {string[]} partners The companies whose signatures the rules require.
- * @property {boolean} [needsApproval] Whether two people must approve it, even without a partner.
+ * @property {Lack} [problem] Whose consent the changes need, according to their trial.
  * @property {(refusal?: Problem) => void} [onBack] Returns to the form.
  * @property {() => void} onDone Called after a write, but not after a proposal.
  */
@@ -60,8 +60,9 @@ function showProposal(decided, changes) {
 
 /** @param {Dialog} dialog @param {Review} review */
 export function showReview(dialog, review) {
-  const { changes, call, terms, partners, onBack, onDone } = review;
-  let { needsApproval } = review;
+  const { changes, call, terms, problem, onBack, onDone } = review;
+  const partners = problem?.partners ?? [];
+  let needsApproval = problem?.code === "needs_approval";
   const boxes = call ? [] : furtherParties(partners);
   const parties = () => [
     ...partners,
@@ -171,3 +172,7 @@ export function showReview(dialog, review) {
   const hints = session.rulebook.spaces.filter(({ name }) => changed.has(name)).map(erasureHint);
   dialog.show("Review and sign", [who, shownTerms(terms), hints, settings], [back, signButton]);
 }
+
+/** Returns whether partners or a colleague can overcome `problem`. @param {Lack} problem */
+export const lacksOnlyConsent = ({ code, partners }) =>
+  code === "needs_approval" || Boolean(partners?.length);

@@ -1,10 +1,10 @@
 // @ts-check
 // Shows a person's saved views of a list. The desk stores each as the options of an address.
 
-import { el, link, nodes } from "../dom.js";
+import { el, link } from "../dom.js";
 import { words } from "../shown.js";
 import { inSpace, request } from "./api.js";
-import { action, Dialog, labelled, toast } from "./controls.js";
+import { action, Dialog, fill, iconButton, labelled, toast } from "./controls.js";
 import { Query } from "./query.js";
 
 export class SavedViews {
@@ -32,13 +32,9 @@ export class SavedViews {
 
       tab.ariaCurrent = "true";
       const label = `Delete the saved view ${name}`;
-      return [
-        tab,
-        name &&
-          action(null, () => this.#delete(name), { look: "quiet", picture: "close", name: label }),
-      ];
+      return [tab, name && iconButton(label, "close", () => this.#delete(name))];
     });
-    this.element.replaceChildren(...nodes(tabs));
+    fill(this.element, ...tabs);
     this.element.hidden = this.#items.length === 0;
   }
 

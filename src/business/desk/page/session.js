@@ -28,8 +28,14 @@ const events = new EventTarget();
 const missed = new Set();
 let lastActivityMs = Date.now();
 
+/**
+ * @template {{name: string}} T
+ * @param {T[] | undefined} all @param {string | undefined} name
+ */
+export const byName = (all, name) => all?.find((item) => item.name === name);
+
 /** @param {string | undefined} name */
-export const spaceNamed = (name) => session.rulebook.spaces.find((space) => space.name === name);
+export const spaceNamed = (name) => byName(session.rulebook.spaces, name);
 
 /**
  * Calls `listener` whenever something changes, until `signal` aborts.

@@ -1,13 +1,14 @@
 // @ts-check
 // The view of a space: its table, with the controls that search, filter, group and change it.
 
-import { el, link, nodes, soft } from "../dom.js";
+import { el, link, soft } from "../dom.js";
 import { icon } from "../icons.js";
 import { words } from "../shown.js";
-import { hasCode, inSpace, request } from "./api.js";
+import { hasCode, readRecord } from "./api.js";
 import { gapsOf, labelOf, recordAddress } from "./cells.js";
 import { askForColumns } from "./columns.js";
-import { action, choice, Dialog, messageOf, toast, warning } from "./controls.js";
+import { action, choice, Dialog, fill, iconButton, messageOf, toast } from "./controls.js";
+import { toastFailure, warning } from "./controls.js";
 import { askForFilter, filterChip } from "./filters.js";
 import { mayChange, mayCreate, openForm } from "./form.js";
 import { acceptSpreadsheets, chooseSpreadsheet } from "./import.js";
@@ -44,12 +45,8 @@ class SpaceView {
   #message = el("div", { class: "table-message" });
   #gaps = el("div", { class: "gaps" });
   #range = el("span", { role: "status" });
-  #previous = action(null, () => this.#turn(-1), {
-    look: "quiet",
-    picture: "previous",
-    name: "Previous page",
-  });
-  #next = action(null, () => this.#turn(1), { look: "quiet", picture: "next", name: "Next page" });
+  #previous = iconButton("Previous page", "previous", () => this.#turn(-1));
+  #next = iconButton("Next page", "next", () => this.#turn(1));
   #filterButton = action("Filter", () => this.#addFilter(), { picture: "filter" });
 
   /** @param {Space} space @param {Query} query @param {AbortSignal} signal */
@@ -326,7 +323,7 @@ class SpaceView {
       ? emptyState("search", "No record matches", advice)
       : emptyState("table", "No records yet", start);
     const isEmpty = isWhole && found.known_count === 0;
-    this.#message.replaceChildren(...nodes([isEmpty && empty]));
+    fill(this.#message, isEmpty && empty);
     this.#gaps.replaceChildren(...gapsOf(this.space, found));
   }
 
@@ -362,7 +359,7 @@ class SpaceView {
 
     // The edit of one record needs its version, which the rows of a list lack.
     if (rows.length === 1) {
-      rows = [await request("GET", inSpace(this.space, "record"), { query: { key: rows[0].key } })];
+      rows = [await readRecord(this.space, rows[0].key)];
     }
     openForm(this.space, rows, () => {
       this.#clearSelection();
@@ -381,13 +378,12 @@ class SpaceView {
 
     this.table.showSelection();
     this.#selectionBar.hidden = size === 0;
-    this.#selectionBar.replaceChildren(
-      ...nodes([
-        soft(`${number(size)} selected`),
-        hasMore && action(`Select all ${number(total)}`, () => this.#selectAll()),
-        action("Change", () => this.#changeSelection(), { look: "primary", picture: "edit" }),
-        action(null, clear, { look: "quiet", picture: "close", name: "Clear the selection" }),
-      ]),
+    fill(
+      this.#selectionBar,
+      soft(`${number(size)} selected`),
+      hasMore && action(`Select all ${number(total)}`, () => this.#selectAll()),
+      action("Change", () => this.#changeSelection(), { look: "primary", picture: "edit" }),
+      iconButton("Clear the selection", "close", clear),
     );
   }
 }
@@ -406,7 +402,7 @@ export async function space({ subject, options, signal }) {
   }
   if (mayCreate(found) && !found.has_hidden_fields)
     acceptSpreadsheets(found, signal, () => view.refresh());
-  const saved = view.views.load().catch((error) => toast(messageOf(error), "warning"));
+  const saved = view.views.load().catch(toastFailure);
   await Promise.all([view.load(), saved]);
   return [element];
 }

@@ -8,6 +8,7 @@ import { recordAddress, shownField, shownValue, sumOf } from "./cells.js";
 import { action } from "./controls.js";
 import { number } from "./locale.js";
 import { keyFieldOf } from "./query.js";
+import { byName } from "./session.js";
 
 /** @import { Content } from "../dom.js" */
 /** @import { Query } from "./query.js" */
@@ -185,7 +186,7 @@ export class Table {
    * @param {boolean} isPartial
    */
   #group(group, rows, isPartial) {
-    const field = this.space.fields.find(({ name }) => name === this.query.groupBy);
+    const field = byName(this.space.fields, this.query.groupBy);
     // A link cannot be inside a button.
     const plain = field?.type === "reference" ? undefined : field;
     const value = field?.type === "boolean" && group.value ? group.value === "true" : group.value;

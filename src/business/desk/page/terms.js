@@ -10,7 +10,7 @@ import { columnsFor, exact, isNumeric, isSame, named, spaceLabel } from "./cells
 import { hiddenMark, replacement, shownField, shownValue, valueIn } from "./cells.js";
 import { FittedTable } from "./fitted.js";
 import { count, number } from "./locale.js";
-import { spaceNamed } from "./session.js";
+import { byName, spaceNamed } from "./session.js";
 
 /** @import { Showing } from "./cells.js" */
 /** @import { Field, Term } from "./types.js" */
@@ -71,7 +71,7 @@ function fieldTerm(term, name, field, /** @type {Showing} */ showing) {
   if (required !== undefined && isSame(required, fresh)) {
     return el("div", {}, shown, soft(", as it must be already"));
   }
-  const hiddenOld = term.old_hidden_fields?.find((hidden) => hidden.name === name);
+  const hiddenOld = byName(term.old_hidden_fields, name);
   if (hiddenOld && fresh !== undefined) return replacement(hiddenMark(hiddenOld), shown);
 
   const hasOld = required !== undefined || term.old !== undefined;
