@@ -2,20 +2,14 @@
 
 pub use consortium_engine_client::unstable::{IdStore, name_in_store, with_id_store};
 
-#[cfg(feature = "confidential")]
 pub use crate::entries::acceptance::Acceptance;
 pub use crate::entries::entry::has_erasable_value;
 pub use crate::entries::erasure_counts::erasure_condition;
-#[cfg(feature = "confidential")]
 pub use crate::entries::figures::view_of;
 pub use crate::entries::follow::follower_of;
-#[cfg(feature = "confidential")]
 pub use crate::entries::followed::open_changed_record;
-#[cfg(feature = "confidential")]
 pub use crate::entries::opened_change::step_opened;
-#[cfg(feature = "confidential")]
 pub use crate::entries::preview::{DerivedRecord, derived_records};
-#[cfg(feature = "confidential")]
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};
 pub use crate::entries::retry::rounds::has_lost_race;
 pub use crate::feed::meaning::{Meaning, News, Reload, meaning};

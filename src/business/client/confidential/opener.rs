@@ -191,7 +191,6 @@ pub(crate) struct Seen {
     pub(super) time_us: u64,
     is_of_other_ledger: bool,
     /// Saves a keyring from reading its pins for every key.
-    #[cfg(feature = "confidential")]
     pub(super) predecessors: std::sync::OnceLock<super::pins::Predecessors>,
 }
 
@@ -494,7 +493,6 @@ impl<P: Pages> Opener<P> {
             at,
             height: page.height,
             time_us: page.time_us,
-            #[cfg(feature = "confidential")]
             predecessors: Default::default(),
         });
 
@@ -637,7 +635,6 @@ impl<P: Pages> Opener<P> {
 }
 
 /// Returns the keys of the epoch of `stored`, if that grant opens for the holder of `secret`.
-#[cfg(feature = "confidential")]
 fn open_grant(
     secret: &SecretKey,
     space: &ConfidentialSpace,
@@ -658,11 +655,6 @@ fn open_grant(
     let reading = ReadingSecret::derive(secret.seed(), grant.generation);
     let opened = reading.open_grant(&public, epoch, secret.public().as_bytes(), &grant.bytes);
     opened.ok()
-}
-
-#[cfg(not(feature = "confidential"))]
-fn open_grant(_: &SecretKey, _: &ConfidentialSpace, _: &StoredGrant) -> Option<EpochKeys> {
-    None
 }
 
 /// Returns the item whose prefix covers `key`. The prefixes must not overlap.

@@ -155,7 +155,6 @@ impl Breach {
     }
 
     /// Describes a breach by the write of `entry`.
-    #[cfg(feature = "confidential")]
     pub(super) fn by(entry: &Entry, message: String) -> Self {
         Self {
             signers: entry.signers.clone(),
@@ -165,7 +164,6 @@ impl Breach {
     }
 
     /// Describes why the write of `entry` cannot be checked.
-    #[cfg(feature = "confidential")]
     pub(super) fn unchecked(entry: &Entry, why: &str) -> Self {
         Self {
             is_unchecked: true,
@@ -207,7 +205,7 @@ pub enum Content {
 #[non_exhaustive]
 pub enum Unreadable {
     /// The value is encrypted, and there is no key to try. Call
-    /// [`Entries::read_as`](super::Entries::read_as), and enable the feature `confidential`.
+    /// [`Entries::read_as`](super::Entries::read_as).
     #[error("it is confidential, and no reader was named")]
     NoReader,
     /// The value is encrypted, and does not open with the reader's key.

@@ -25,7 +25,6 @@ impl Entries {
 
     /// Returns the key under which the ledger stores `key`, which may be a hidden name.
     async fn stored_key_of(&self, key: &Bytes) -> Result<Bytes, Error> {
-        #[cfg(feature = "confidential")]
         let key = &self.placement(key).await?.stored_key;
         Ok(key.clone())
     }

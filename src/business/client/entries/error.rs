@@ -204,7 +204,6 @@ impl Error {
         Self::Invalid { reason }
     }
 
-    #[cfg(feature = "confidential")]
     pub(super) fn record(key: &Bytes, mismatch: consortium_rulebook::Mismatch) -> Self {
         Self::Record {
             key: key.clone(),

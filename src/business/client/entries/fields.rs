@@ -55,13 +55,11 @@ impl Entries {
 
     /// Saves the values of the `documents` that were uploaded for the write with `id`, so that a
     /// retry can build the same write. They have secrets, so pass none once the write has ended.
-    #[cfg(feature = "confidential")]
     pub fn keep_attachments(&self, id: &str, documents: &[String]) -> Result<(), Error> {
         Ok(self.writer()?.keyring()?.keep_attachments(id, documents)?)
     }
 
     /// Returns what [`Entries::keep_attachments`] has saved.
-    #[cfg(feature = "confidential")]
     pub fn kept_attachments(&self, id: &str) -> Result<Vec<String>, Error> {
         Ok(self.writer()?.keyring()?.kept_attachments(id)?)
     }

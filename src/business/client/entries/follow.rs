@@ -96,7 +96,6 @@ impl Entries {
 
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         let feed = live.members()?.changes(prefix, from, self.reader.trust())?;
-        #[cfg(feature = "confidential")]
         let feed = match &self.reader.secret {
             Some(secret) => feed.read_as(secret.clone()),
             None => feed,
@@ -220,7 +219,6 @@ impl Follower {
             return Ok(());
         }
 
-        #[cfg(feature = "confidential")]
         if let Some(period_us) = self.backlog.feed.same_rulebook_us.clone() {
             self.opening.entries.note_same_rulebook(period_us);
         }
@@ -277,7 +275,6 @@ impl Opening {
             }
         }
 
-        #[cfg(feature = "confidential")]
         let records = &super::followed::FollowedRecords::of(&self.entries, &changes).await;
         let mut openings = Vec::new();
         let start = Instant::now();
@@ -290,7 +287,6 @@ impl Opening {
                     }
                     let mut entry = self.put(change).await?;
                     entry.set_write(change);
-                    #[cfg(feature = "confidential")]
                     records.open(&mut entry).await?;
                     *opened = Some(entry);
                 }

@@ -248,7 +248,6 @@ impl Request {
             by_index.extend(round.into_iter().zip(opened));
         }
         let mut entries: Vec<Entry> = by_index.into_values().collect();
-        #[cfg(feature = "confidential")]
         self.entries
             .in_state(height)
             .open_records(&mut entries)

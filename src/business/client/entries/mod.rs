@@ -30,29 +30,23 @@
 //! build the calls on these two, and `records` adds private fields above them. Every write takes
 //! the one `path`.
 
-#[cfg(feature = "confidential")]
 pub(crate) mod acceptance;
 mod backlog;
 pub(crate) mod entry;
 pub(crate) mod erasure_counts;
 mod error;
 mod fields;
-#[cfg(feature = "confidential")]
 pub(crate) mod figures;
 pub(crate) mod follow;
 mod listing;
-#[cfg(feature = "confidential")]
 pub(crate) mod opened_change;
 mod operations;
 mod pages_proof;
 mod path;
-#[cfg(feature = "confidential")]
 mod placement;
 mod read;
 mod reader;
-#[cfg(feature = "confidential")]
 mod record_proof;
-#[cfg(feature = "confidential")]
 mod records;
 pub(crate) mod retry;
 mod source;
@@ -71,32 +65,24 @@ use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 use consortium_records::Moment;
 
-#[cfg(feature = "confidential")]
 #[doc(no_inline)]
 pub use consortium_rulebook::{Figures, Month};
 
 pub use self::entry::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 pub use self::error::{ComputedValue, Error};
-#[cfg(feature = "confidential")]
 pub use self::figures::{Periods, ProvedTotals, ReadTallies};
 pub use self::follow::{Change, Follower};
 pub use self::listing::Listing;
 pub use self::listing::QueryOptions;
-#[cfg(feature = "confidential")]
 pub use self::opened_change::OpenedChange;
 use self::path::BatchFacts;
-#[cfg(feature = "confidential")]
 pub use self::placement::Placement;
 pub use self::read::EntryProof;
 pub use self::reader::StoredForm;
 use self::reader::{Fetching, Reader};
-#[cfg(feature = "confidential")]
 pub use self::record_proof::RecordProof;
-#[cfg(feature = "confidential")]
 use self::records::Depth;
-#[cfg(feature = "confidential")]
 pub use self::records::ErasableParts;
-#[cfg(feature = "confidential")]
 pub(crate) use self::records::{followed, preview, queued};
 use self::source::Origin;
 pub use self::source::{SaltedValue, Source};
@@ -126,10 +112,8 @@ pub struct Entries {
     shares_queries: bool,
     /// The height of the state that they read instead of the current one, or 0 once it is gone.
     state: Option<Arc<AtomicU64>>,
-    #[cfg(feature = "confidential")]
     depth: Depth,
     /// The archive in which an erasure looks up closed keys.
-    #[cfg(feature = "confidential")]
     books: Option<Arc<dyn Source>>,
 }
 
@@ -172,9 +156,7 @@ impl Entries {
             facts: None,
             shares_queries: false,
             state: None,
-            #[cfg(feature = "confidential")]
             depth: Depth::Checked,
-            #[cfg(feature = "confidential")]
             books: None,
         }
     }
@@ -189,8 +171,8 @@ impl Entries {
         Self::new(Origin::Archive(source), None)
     }
 
-    /// Returns a clone that decrypts what the holder of `secret` may read. This needs the feature
-    /// `confidential`, and does not change the key that signs.
+    /// Returns a clone that decrypts what the holder of `secret` may read. This does not
+    /// change the key that signs.
     #[must_use]
     pub fn read_as(&self, secret: SecretKey) -> Self {
         let reader = Reader::new(self.reader.origin().clone(), Some(secret));
@@ -262,7 +244,6 @@ impl Entries {
 
     /// Returns a clone that leaves records with private fields as the ledger stores them. Unlike
     /// opening them, that needs no rulebook, which a closed book lacks.
-    #[cfg(feature = "confidential")]
     #[must_use]
     pub fn with_stored_records(&self) -> Self {
         Self {
@@ -272,7 +253,6 @@ impl Entries {
     }
 
     /// Returns whether these entries come from [`Entries::with_stored_records`].
-    #[cfg(feature = "confidential")]
     pub fn has_stored_records(&self) -> bool {
         self.depth == Depth::Stored
     }
@@ -283,7 +263,6 @@ impl Entries {
     /// # Errors
     ///
     /// Fails if these entries cannot write, or lack the genesis file or a keystore.
-    #[cfg(feature = "confidential")]
     pub fn keyring(&self) -> Result<&crate::confidential::Keyring, Error> {
         self.writer()?.keyring()
     }

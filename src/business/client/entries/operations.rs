@@ -65,7 +65,6 @@ impl Entries {
         sealed: &Transaction,
         signer: &PublicKey,
     ) -> Result<Transaction, Error> {
-        #[cfg(feature = "confidential")]
         let sealed = &Box::pin(self.with_whole_records(sealed, signer)).await?;
         if !self.reader.has_spaces() || !has_private_key(sealed) {
             return Ok(sealed.clone());

@@ -165,17 +165,12 @@ impl Entries {
         self.prove_entry(key, false).await
     }
 
-    #[cfg_attr(
-        not(feature = "confidential"),
-        expect(unused_variables, reason = "no part can be read without that feature")
-    )]
     #[crate::compiled_once]
     async fn prove_entry(&self, key: &[u8], with_parts: bool) -> Result<EntryProof, Error> {
         let key = Bytes::copy_from_slice(key);
         let entries = self.source_of(&key).await?;
         let found = Box::pin(entries.look_up(&key, true)).await?;
 
-        #[cfg(feature = "confidential")]
         if with_parts
             && found.is_record()
             && let Some(proof) = Box::pin(self.prove_record(&key, found.entry.version, &[])).await?
@@ -267,7 +262,6 @@ impl Entries {
         self.require_entries()?;
 
         let book = self.reader.origin().book(prefix).await?;
-        #[cfg(feature = "confidential")]
         let book = match book {
             None if self.books.is_some() => Box::pin(self.dropped_book(prefix)).await?,
             book => book,

@@ -84,16 +84,11 @@ pub(super) struct Reader {
     pub(super) secret: Option<SecretKey>,
     /// The prefixes of spaces that were found to be forgettable.
     forgettable: Mutex<BTreeSet<Bytes>>,
-    #[cfg(feature = "confidential")]
     pub(super) rulebooks: super::records::Rulebooks,
-    #[cfg(feature = "confidential")]
     pub(super) sound_versions: super::records::SoundVersions,
-    #[cfg(feature = "confidential")]
     pub(super) histories: super::records::Histories,
-    #[cfg(feature = "confidential")]
     pub(super) saved_sums: super::records::SavedSums,
     /// The company of `secret` if it was found, and when it was looked up.
-    #[cfg(feature = "confidential")]
     pub(super) company: tokio::sync::Mutex<Option<(tokio::time::Instant, Option<String>)>>,
 }
 
@@ -101,7 +96,7 @@ impl Reader {
     pub(super) fn new(origin: Origin, mut secret: Option<SecretKey>) -> Self {
         // Without a genesis file, a member could make up the keys of a space.
         let trust = origin.trust();
-        if !cfg!(feature = "confidential") || trust.genesis().is_none() {
+        if trust.genesis().is_none() {
             secret = None;
         }
 
@@ -110,15 +105,10 @@ impl Reader {
             opener: Opener::new(origin, chain, secret.clone()),
             secret,
             forgettable: Mutex::default(),
-            #[cfg(feature = "confidential")]
             rulebooks: Default::default(),
-            #[cfg(feature = "confidential")]
             sound_versions: Default::default(),
-            #[cfg(feature = "confidential")]
             histories: Default::default(),
-            #[cfg(feature = "confidential")]
             saved_sums: Default::default(),
-            #[cfg(feature = "confidential")]
             company: Default::default(),
         }
     }

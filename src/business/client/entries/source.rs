@@ -202,7 +202,6 @@ impl Origin {
     }
 
     /// Returns the members, unless this is an archive.
-    #[cfg(feature = "confidential")]
     pub(super) fn members(&self) -> Option<&Members> {
         match self {
             Self::Members(live) => live.members().ok(),

@@ -154,7 +154,6 @@ async fn a_proposal_is_not_opened_without_a_reader_or_with_a_withheld_value() {
     assert_eq!(fake.fetches.load(Ordering::Relaxed), 0);
 }
 
-#[cfg(feature = "confidential")]
 #[tokio::test]
 async fn ciphertext_without_a_space_is_unreadable_for_a_reader() {
     let (entries, _) = archive("records", GENESIS_VERSION);

@@ -155,7 +155,6 @@ impl Entries {
     /// # Errors
     ///
     /// Fails like a [`PendingWrite`], and with [`Error::Record`] for a private rule.
-    #[cfg(feature = "confidential")]
     pub async fn accept(
         &self,
         agreement: &consortium_records::Agreement,
@@ -185,7 +184,6 @@ impl Entries {
 
         // An agreement can have a forgettable value only in a confidential space. The erasure of
         // a part has warned already, and a failure must not stop an erasure.
-        #[cfg(feature = "confidential")]
         if crate::confidential::is_private(&stored_key)
             && !consortium_records::is_for_fields(&stored_key)
         {
@@ -335,7 +333,6 @@ impl IntoFuture for PendingWrite {
             let action = action?;
             let id = id.as_deref();
 
-            #[cfg(feature = "confidential")]
             if let Action::Forget(key) = &action
                 && let Some(parts) = Box::pin(entries.parts_to_forget(key)).await?
             {

@@ -13,16 +13,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
-#[cfg(feature = "confidential")]
 use consortium_records::Who;
-#[cfg(feature = "confidential")]
 use tokio::time::Instant;
 
 use super::fields::update_in;
 use super::path::Path;
 use super::source::Origin;
 use super::{Entries, Error};
-#[cfg(feature = "confidential")]
 use crate::confidential::{
     ConfidentialError, Keyring, PreparedWrite, Sealing, Storage, is_private_write,
 };
@@ -49,7 +46,6 @@ pub(super) struct Ids<'a> {
     /// The id with which it is signed.
     pub(super) signed: String,
     /// The id from which its nonces are derived.
-    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
     pub(super) plan: String,
 }
 
@@ -76,7 +72,6 @@ impl Checked {
 
     /// Like [`Checked::of`], but spares an operation that has only confidential keys the guard's
     /// requests. The guard would find nothing, and sealing checks their spaces.
-    #[cfg(feature = "confidential")]
     async fn for_keyring(client: &Client, operation: Bytes) -> Result<Self, ClientError> {
         let private_keys = private_keys(&operation);
         if private_keys.is_empty() || !is_private_write(&operation) {
@@ -104,7 +99,6 @@ impl Checked {
     }
 
     /// Returns the same check for `operation`, which is this one with its records split.
-    #[cfg(feature = "confidential")]
     pub(super) fn with_operation(&self, operation: Bytes) -> Self {
         Self {
             private_keys: private_keys(&operation),
@@ -173,11 +167,8 @@ pub(super) struct Writer {
     pub(super) path: Path,
     /// Whether it only seals for a [`Keyring`], whose caller has chosen what to write where.
     serves_keyring: bool,
-    #[cfg(feature = "confidential")]
     keyring: std::sync::OnceLock<Keyring>,
-    #[cfg(feature = "confidential")]
     own_name: tokio::sync::OnceCell<Who>,
-    #[cfg(feature = "confidential")]
     pub(super) planned_spaces: super::records::PlannedSpaces,
 }
 
@@ -188,11 +179,8 @@ impl Writer {
             keystore,
             path: Path::default(),
             serves_keyring: false,
-            #[cfg(feature = "confidential")]
             own_name: Default::default(),
-            #[cfg(feature = "confidential")]
             planned_spaces: Default::default(),
-            #[cfg(feature = "confidential")]
             keyring: Default::default(),
         }
     }
@@ -233,7 +221,6 @@ impl Writer {
 
     /// Makes the next write look up the epoch of each confidential space again.
     pub(super) fn expire_epochs(&self) {
-        #[cfg(feature = "confidential")]
         if let Some(keyring) = self.keyring.get() {
             keyring.expire();
         }
@@ -246,7 +233,6 @@ impl Ids<'_> {
     }
 }
 
-#[cfg(feature = "confidential")]
 impl Writer {
     pub(super) fn of_keyring(keyring: &Keyring) -> Self {
         let client = keyring.client().clone();
@@ -315,23 +301,7 @@ impl Writer {
     }
 }
 
-#[cfg(not(feature = "confidential"))]
-impl Writer {
-    async fn send_sealed(&self, _: &Checked, _: Option<&Ids<'_>>, _: Wait) -> Result<Sent, Error> {
-        Err(Error::unsupported(
-            "writing under _private/ needs the feature `confidential` of consortium-client, so \
-             nothing was sent",
-        ))
-    }
-
-    /// Returns `key`, which the guard refuses if it may be a hidden name.
-    pub(super) async fn key_to_forget(&self, key: &Bytes) -> Result<Bytes, Error> {
-        Ok(key.clone())
-    }
-}
-
 /// The steps of a write whose caller signs and sends it later.
-#[cfg(feature = "confidential")]
 impl Keyring {
     /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
     pub async fn prepare(
@@ -345,7 +315,6 @@ impl Keyring {
 }
 
 /// Chooses the storage of a write that is signed later.
-#[cfg(feature = "confidential")]
 async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, ClientError> {
     let checked = Checked::for_keyring(client, operation).await?;
     Ok(Storage {
@@ -372,7 +341,6 @@ impl Entries {
         guard: &Client,
         operation: Bytes,
     ) -> Result<Checked, ClientError> {
-        #[cfg(feature = "confidential")]
         if self.serves_keyring() {
             return Checked::for_keyring(guard, operation).await;
         }
@@ -380,9 +348,7 @@ impl Entries {
     }
 
     /// Fails if a secret record of `checked` does not fit its fields, which members cannot see.
-    #[cfg_attr(not(feature = "confidential"), expect(unused_variables))]
     pub(super) async fn require_types(&self, checked: &Checked) -> Result<(), Error> {
-        #[cfg(feature = "confidential")]
         if !self.serves_keyring()
             && let Some((key, mismatch)) = Box::pin(self.mistyped_record(checked)).await
         {
@@ -418,7 +384,6 @@ impl Entries {
     }
 }
 
-#[cfg(feature = "confidential")]
 impl Entries {
     pub(super) async fn seal_values_for_dry_run(&self, operation: Bytes) -> Result<Bytes, Error> {
         let writer = self.writer()?;

@@ -13,7 +13,6 @@
 //!   Enforced by `advance`. Asserted in `queue`.
 
 mod change;
-#[cfg(feature = "confidential")]
 mod decrypter;
 mod effects;
 pub(crate) mod meaning;
@@ -66,7 +65,6 @@ pub struct Feed {
     interest: Interest,
     /// It is `None` if every ballot that passes causes a reload.
     unrelated_ballots: Option<UnrelatedBallots>,
-    #[cfg(feature = "confidential")]
     decrypter: Option<decrypter::Decrypter>,
     tail: Tail,
     position: Position,
@@ -113,7 +111,6 @@ impl Members {
                 reader: None,
             },
             unrelated_ballots: None,
-            #[cfg(feature = "confidential")]
             decrypter: None,
             tail: all_events(self, None, position.sequence, rules),
             position,
@@ -126,7 +123,7 @@ impl Members {
 }
 
 impl Client {
-    /// Like [`Members::changes`]. With the feature `confidential`, the feed decrypts what this
+    /// Like [`Members::changes`]. The feed decrypts what this
     /// client's key may read.
     ///
     /// # Errors
@@ -138,7 +135,6 @@ impl Client {
         from: impl Into<Position>,
     ) -> Result<Feed, ClientError> {
         let feed = self.members()?.changes(prefix, from, &self.shared.rules)?;
-        #[cfg(feature = "confidential")]
         let feed = feed.read_as(self.shared.secret.clone());
         Ok(feed)
     }
@@ -146,7 +142,6 @@ impl Client {
 
 impl Feed {
     /// Decrypts the confidential spaces that the holder of `secret` may read.
-    #[cfg(feature = "confidential")]
     #[must_use]
     pub fn read_as(mut self, secret: consortium_crypto::SecretKey) -> Self {
         let members = self.members.clone();
@@ -374,7 +369,6 @@ impl Feed {
     }
 
     async fn open(&mut self, mut change: Change) -> Result<Option<Change>, AskError> {
-        #[cfg(feature = "confidential")]
         if let Some(decrypter) = &mut self.decrypter {
             return decrypter.open(change).await;
         }

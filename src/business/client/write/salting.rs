@@ -82,7 +82,6 @@ impl Client {
 
     /// Returns `operation` with its size class and with salted digests that are derived from `id`,
     /// and the values to upload.
-    #[cfg(feature = "confidential")]
     pub(crate) async fn salted(
         &self,
         spaces: &[ForgettableSpace],

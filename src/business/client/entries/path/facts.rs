@@ -6,12 +6,10 @@
 //! plan, and asks at once. A wrong guess costs a query and decides nothing, because a step that
 //! does not find its fact here asks for itself.
 
-#[cfg(feature = "confidential")]
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-#[cfg(feature = "confidential")]
 use bytes::Bytes;
 use consortium_committee::Height;
 use consortium_records::Query;
@@ -19,7 +17,6 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Request;
-#[cfg(feature = "confidential")]
 use crate::entries::Entry;
 use crate::entries::source::Origin;
 use crate::entries::{Entries, Error};
@@ -31,10 +28,8 @@ pub(in crate::entries) struct BatchFacts {
     /// The client, whose guard uses only spaces that were read since then.
     client: Client,
     /// Records as the ledger stores them, by key.
-    #[cfg(feature = "confidential")]
     pub(in crate::entries) records: BTreeMap<Bytes, Entry>,
     /// How often records have been erased, by key.
-    #[cfg(feature = "confidential")]
     pub(in crate::entries) erasures: BTreeMap<Bytes, u64>,
 }
 
@@ -45,9 +40,7 @@ impl BatchFacts {
         Self {
             since,
             client: client.checking_as_of(since),
-            #[cfg(feature = "confidential")]
             records: BTreeMap::new(),
-            #[cfg(feature = "confidential")]
             erasures: BTreeMap::new(),
         }
     }
@@ -62,7 +55,6 @@ impl BatchFacts {
 
     /// Reads the rulebook and the records that the plans of `requests` will probably need. A
     /// failure is reported by the step that needs the answer.
-    #[cfg(feature = "confidential")]
     pub(super) async fn read_ahead(&mut self, requests: &[&Request]) {
         use futures_util::FutureExt;
         use futures_util::future::{join_all, join3};
@@ -105,9 +97,6 @@ impl BatchFacts {
         }
         self.erasures.extend(erasures.into_iter().flatten());
     }
-
-    #[cfg(not(feature = "confidential"))]
-    pub(super) async fn read_ahead(&mut self, _: &[&Request]) {}
 }
 
 impl Entries {
@@ -146,7 +135,6 @@ impl Entries {
 
     /// Returns a clone that reads the state at `height` for as long as a member has it. It is for
     /// what the records of a page depend on, which then takes one request instead of a quorum's.
-    #[cfg(feature = "confidential")]
     pub(in crate::entries) fn in_state(&self, height: Height) -> Self {
         Self {
             state: Some(Arc::new(height.0.into())),

@@ -15,7 +15,6 @@
 
 mod batch;
 mod facts;
-#[cfg(feature = "confidential")]
 mod keyring;
 mod steps;
 mod turns;
@@ -43,7 +42,6 @@ pub(super) struct Path {
     /// The order of the writes of each key.
     records: Turns,
     /// The order of the writes that state the next number of one sequence themselves.
-    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
     sequences: Turns,
     /// The order of the writes that have lost a race for one key, such as the counter of a total.
     races: Turns,
@@ -79,7 +77,6 @@ struct Attempt {
     /// Whether an earlier write of one of its keys is still under way.
     is_behind: bool,
     /// Its place in the lines of its sequences, which only the rulebook can name.
-    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
     sequence_turn: Arc<Mutex<Option<Turn>>>,
 }
 

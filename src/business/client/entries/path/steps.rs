@@ -136,7 +136,6 @@ pub(super) async fn build(
         trial: None,
         is_key_unchecked,
     };
-    #[cfg(feature = "confidential")]
     if built.checked.needs_plan() {
         return Box::pin(plan(built)).await;
     }
@@ -161,7 +160,6 @@ async fn with_versions(built: Built) -> Result<Step, Error> {
 }
 
 /// Splits the records of `built`, and fills in their derived fields.
-#[cfg(feature = "confidential")]
 async fn plan(built: Built) -> Result<Step, Error> {
     let Attempt {
         request,

@@ -233,26 +233,6 @@ impl Entries {
     }
 }
 
-/// Without the feature, nothing is planned or sealed.
-#[cfg(not(feature = "confidential"))]
-impl Entries {
-    async fn replan(&self, _: &mut Rebuilt, _: &str, _: &Attempt) -> Result<(), Error> {
-        Ok(())
-    }
-
-    async fn seal_like(&self, rebuilt: &mut Rebuilt, _: &str, _: &Attempt) -> Result<Bytes, Error> {
-        Ok(rebuilt.checked.operation().clone())
-    }
-
-    async fn sealed_guesses(&self, _: &Checked, _: &str) -> Result<Vec<Bytes>, Error> {
-        Ok(Vec::new())
-    }
-
-    async fn contradicts(&self, _: &[u8], _: &[u8]) -> Result<bool, Error> {
-        Ok(false)
-    }
-}
-
 /// Returns whether the rulebook has had no part in what `checked` became, neither now nor in an
 /// attempt that has `signed` this operation. The two then differ only if they are different writes.
 fn is_built_without_rulebook(checked: &Checked, signed: &[u8]) -> bool {

@@ -16,13 +16,11 @@
 //!   `conflict` only if it provably is another write or if that has failed. Enforced by `resolve`.
 
 mod compare;
-#[cfg(feature = "confidential")]
 mod contradiction;
 mod errors;
 mod proposals;
 pub(crate) mod rounds;
 mod salted;
-#[cfg(feature = "confidential")]
 mod sealed;
 mod sets;
 mod unsaved;
@@ -251,7 +249,6 @@ impl Entries {
             return Ok(Next::Build(next));
         }
 
-        #[cfg(feature = "confidential")]
         let submitted = self.as_for_plain_keys(&rebuilt, submitted).await?;
         Ok(Next::Answer(Ok((submitted, rebuilt.keys))))
     }

@@ -110,7 +110,6 @@ impl Entries {
     ///
     /// # Errors
     /// Fails like [`Entries::list`].
-    #[cfg(feature = "confidential")]
     pub async fn own_proposals(&self) -> Result<Vec<consortium_records::Agreement>, Error> {
         use crate::confidential::ConfidentialError;
 
@@ -208,7 +207,6 @@ impl Entries {
         };
 
         // Terms that the rulebook refuses now could not be accepted, even if they are still open.
-        #[cfg(feature = "confidential")]
         Box::pin(self.readers_of(request.operation.clone())).await?;
 
         // The ledger recognises the repetition, so the client needs no home directory.

@@ -372,7 +372,7 @@ fn unknown_fields(space: &Space) -> AskError {
         "the space {} has private fields, and this client cannot tell which ones are public",
         quoted(&space.prefix)
     );
-    let help = "write whole records through Client::entries with the feature `confidential`, and \
+    let help = "write whole records through Client::entries, and \
                 with a token that may read the whole ledger";
     refusal(ProblemCode::PrivateField, &what, help)
 }

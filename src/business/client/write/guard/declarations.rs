@@ -98,9 +98,7 @@ fn help(admission: &Admission, key: &[u8], reason: &Undeclared) -> String {
     };
 
     match reason {
-        Undeclared::PrivateField => "write whole records through Client::entries with the feature \
-                                     `confidential`"
-            .into(),
+        Undeclared::PrivateField => "write whole records through Client::entries".into(),
         Undeclared::Field => {
             let mut fields = declared.fields_of(key).unwrap_or_default().to_vec();
             fields.retain(|name| name != DERIVED_MARK);

@@ -99,7 +99,6 @@ pub(crate) struct Inspected {
 }
 
 impl Inspected {
-    #[cfg(feature = "confidential")]
     pub(crate) fn needs_plan(&self) -> bool {
         self.has_derived_fields || !self.with_private_fields.is_empty()
     }
@@ -162,7 +161,7 @@ impl Client {
     #[must_use]
     pub fn splitting_records(&self) -> Self {
         self.with_policy(Policy {
-            splits_records: cfg!(feature = "confidential"),
+            splits_records: true,
             ..self.checks.policy
         })
     }

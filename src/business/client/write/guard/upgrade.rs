@@ -151,7 +151,6 @@ impl Client {
 
 impl Shared {
     /// Returns whether the ledger has `feature`. The members are asked only until it has.
-    #[cfg_attr(not(feature = "confidential"), expect(dead_code))]
     #[crate::compiled_once]
     pub(crate) async fn has_feature(&self, feature: Feature) -> Result<bool, ClientError> {
         let known = &self.guard.findings.format;
