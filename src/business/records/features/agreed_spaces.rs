@@ -53,7 +53,7 @@ impl Step<'_, '_> {
             return Ok(());
         };
 
-        self.meter.touch(self.draft, &row, false)?;
+        self.touch(&row, false)?;
         let Some(body) = self.draft.row(&row) else {
             return self.check_older_agreement(agreement);
         };
@@ -87,7 +87,7 @@ impl Step<'_, '_> {
             }
 
             let row = row_under(FORMER_SPACE, key);
-            self.meter.touch(self.draft, &row, false)?;
+            self.touch(&row, false)?;
             if self.draft.was_in_former_space(key) {
                 return Err(rejection(REMOVED));
             }

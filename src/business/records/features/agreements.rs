@@ -111,7 +111,7 @@ impl Step<'_, '_> {
 
         self.check_lists(&agreement)?;
         self.touch_indexes(&agreement)?;
-        self.meter.touch(self.draft, &agreement.row(), false)?;
+        self.touch(&agreement.row(), false)?;
         if self.draft.row(&agreement.row()).is_some() {
             return Err(rejection("this block already has the same proposal"));
         }
@@ -121,7 +121,7 @@ impl Step<'_, '_> {
         paid.amount += proposed_bytes(&agreement);
         let update_row = update_row(&agreement);
         if let Some((row, body)) = &update_row {
-            self.meter.touch(self.draft, row, true)?;
+            self.touch(row, true)?;
             paid.amount += (row.len() + body.len()) as u64;
         }
         let numbers = self.plan_numbers(agreement.ordinary_terms())?;
@@ -400,14 +400,14 @@ impl Step<'_, '_> {
 
         self.meter.keys(rows.len())?;
         for row in &rows {
-            self.meter.touch(self.draft, row, true)?;
+            self.touch(row, true)?;
         }
         Ok(())
     }
 
     fn open_agreement(&mut self, id: &Digest) -> Result<(Paid, Agreement), Outcome> {
         let row = rows::row(AGREEMENT, id.as_bytes());
-        self.meter.touch(self.draft, &row, true)?;
+        self.touch(&row, true)?;
 
         let found = self.draft.agreement(&row);
         let (paid, mut agreement) = found.ok_or_else(|| rejection("no agreement has this id"))?;
@@ -424,7 +424,7 @@ impl Step<'_, '_> {
             && let Some(row) = agreement.update_row()
         {
             // A short rejection must pay for decoding the many keys of a long update.
-            self.meter.touch(self.draft, &row, false)?;
+            self.touch(&row, false)?;
             self.meter
                 .parsing(DECODING_STEPS_PER_CHANGE * agreement.changes_count() as u64)?;
             self.draft.load_update(&mut agreement);

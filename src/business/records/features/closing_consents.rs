@@ -24,7 +24,6 @@ use super::step::Step;
 use crate::encoding::closing::Closing;
 use crate::encoding::closing_request::{ClosingRequest, Examination};
 use crate::encoding::code::{Code, closed, refused};
-use crate::encoding::paid::Stamp;
 use crate::encoding::space::{Space, Who};
 use crate::state::removals::Kind;
 
@@ -112,7 +111,7 @@ impl Step<'_, '_> {
             self.check_owns_around(&request.prefix)?;
         }
 
-        self.meter.touch(self.draft, &request.row(), true)?;
+        self.touch(&request.row(), true)?;
         self.spaces.requests.remove(self.draft, &request.prefix);
         Ok(())
     }
@@ -179,7 +178,7 @@ impl Step<'_, '_> {
             return Err(outcome(kv::Code::Full, why.into()));
         }
 
-        self.meter.touch(self.draft, &request.row(), true)?;
+        self.touch(&request.row(), true)?;
         if request.contents().is_none() {
             self.end_other_requests(&request.prefix);
             self.spaces.requests.store(self.draft, request);
@@ -189,16 +188,7 @@ impl Step<'_, '_> {
             return Ok(self.store_request(request));
         }
 
-        // Readers rely on the time at which writing ended.
-        let closed_by = Stamp {
-            height: self.block.height,
-            time_us: self.block.timestamp_us,
-            ..request.requested_by
-        };
-        let closing = Closing::new(request.prefix, closed_by, &request.account);
-        let head = self.check_closable(&space, &closing)?;
-        self.freeze(&space, closing, head, Vec::new());
-        Ok(Bytes::new())
+        self.freeze_requested(&space, request, Vec::new())
     }
 
     /// Ends the stored request for `prefix` if `refusal` names a record that stops it. A job could

@@ -92,7 +92,7 @@ impl Step<'_, '_> {
             account: account.clone(),
             examination: None,
         };
-        self.meter.touch(self.draft, &request.row(), true)?;
+        self.touch(&request.row(), true)?;
         Ok(Some(self.store_request(request)))
     }
 
@@ -156,7 +156,7 @@ impl Step<'_, '_> {
                 self.check_owns_around(prefix)?;
             }
 
-            self.meter.touch(self.draft, &request.row(), true)?;
+            self.touch(&request.row(), true)?;
             self.spaces.requests.remove(self.draft, prefix);
             return Ok(());
         }
@@ -241,8 +241,7 @@ impl Step<'_, '_> {
     }
 
     pub(super) fn stored_closing(&mut self, prefix: &[u8]) -> Result<Closing, Outcome> {
-        self.meter
-            .touch(self.draft, &rows::row(CLOSING, prefix), true)?;
+        self.touch(&rows::row(CLOSING, prefix), true)?;
 
         let none = || refused(Code::NoSpace, "no closing or request has this prefix");
         self.draft.closing(prefix).ok_or_else(none)
@@ -263,11 +262,22 @@ impl Step<'_, '_> {
         request.agreed.retain(|name| self.signers.is_member(name));
         request.awaited = self.awaited_writers(&space, &request.prefix, &request.agreed)?;
 
-        self.meter.touch(self.draft, &request.row(), true)?;
+        self.touch(&request.row(), true)?;
         if !request.awaited.is_empty() {
             return Ok(self.store_request(request));
         }
 
+        let agreed = std::mem::take(&mut request.agreed);
+        self.freeze_requested(&space, request, agreed)
+    }
+
+    /// Freezes the prefix of `request`, with the confirmations of the members that have `agreed`.
+    pub(super) fn freeze_requested(
+        &mut self,
+        space: &Space,
+        request: ClosingRequest,
+        agreed: Vec<String>,
+    ) -> Result<Bytes, Outcome> {
         // The closing is the owner's, but readers rely on the time at which writing ended.
         let closed_by = Stamp {
             height: self.block.height,
@@ -275,8 +285,8 @@ impl Step<'_, '_> {
             ..request.requested_by
         };
         let closing = Closing::new(request.prefix, closed_by, &request.account);
-        let head = self.check_closable(&space, &closing)?;
-        self.freeze(&space, closing, head, request.agreed);
+        let head = self.check_closable(space, &closing)?;
+        self.freeze(space, closing, head, agreed);
         Ok(Bytes::new())
     }
 

@@ -109,8 +109,8 @@ impl Step<'_, '_> {
         self.check_closing_limits(&closing.account)?;
 
         let head = self.head(&closing.prefix, true)?;
-        self.meter.touch(self.draft, &closing.row(), true)?;
-        self.meter.touch(self.draft, &[EARLIER], true)?;
+        self.touch(&closing.row(), true)?;
+        self.touch(&[EARLIER], true)?;
         Ok(head)
     }
 
@@ -192,8 +192,7 @@ impl Step<'_, '_> {
             return Err(refused(Code::Denied, why));
         };
 
-        self.meter
-            .touch(self.draft, &rows::row(CLOSING, prefix), true)?;
+        self.touch(&rows::row(CLOSING, prefix), true)?;
         let none = || refused(Code::NoSpace, "no closing has this prefix");
         let closing = self.draft.closing(prefix).ok_or_else(none)?;
         if closing.content != Some(content) {
@@ -243,8 +242,7 @@ impl Step<'_, '_> {
     /// Records that the values of `key` are erased. The key is frozen by the closing of `prefix`,
     /// so its own rows cannot change, and its values are charged until they are dropped.
     pub(crate) fn forget_frozen(&mut self, key: &[u8], prefix: &[u8]) -> Result<(), Outcome> {
-        self.meter
-            .touch(self.draft, &rows::row(CLOSING, prefix), false)?;
+        self.touch(&rows::row(CLOSING, prefix), false)?;
         let closing = self.draft.closing(prefix);
         let closing = closing.expect("a closing in the index must have a row");
 
@@ -252,7 +250,7 @@ impl Step<'_, '_> {
         let version = if is_dropping && self.has(Feature::LastingWriteTimes) {
             // The key's time went with its first erasure, and a second one would erase nothing.
             let row = rows::row(ERASURE, key);
-            self.meter.touch(self.draft, &row, false)?;
+            self.touch(&row, false)?;
             if self.draft.row(&row).is_some() {
                 return Ok(());
             }
@@ -270,7 +268,7 @@ impl Step<'_, '_> {
 
             // Without pins the entry can change. New rows could otherwise delay a cancellation.
             if closing.ranges.is_empty() {
-                self.meter.touch(self.draft, &rows::row(ENTRY, key), true)?;
+                self.touch(&rows::row(ENTRY, key), true)?;
                 self.draft.forget(key, head);
                 return Ok(());
             }

@@ -155,7 +155,7 @@ impl Step<'_, '_> {
         // Grants are stored by id, so a second space with this id could block those of the first.
         let grants = rows::row(GRANT, &new.id);
         let mut is_used = false;
-        self.meter.touch(self.draft, &grants, false)?;
+        self.touch(&grants, false)?;
         self.draft.rows_of(&grants, |_, _| {
             is_used = true;
             false
@@ -395,7 +395,7 @@ impl Step<'_, '_> {
     fn reading_key(&mut self, key: &PublicKey) -> Result<Option<ReadingKey>, Outcome> {
         let row = rows::row(READING_KEY, key.as_bytes());
         self.meter.keys(1)?;
-        self.meter.touch(self.draft, &row, false)?;
+        self.touch(&row, false)?;
 
         let read = |paid: Paid| AnnouncedKey::read(&row, &paid.content);
         let announced = self.draft.paid(&row).map(read).transpose();
@@ -475,7 +475,7 @@ impl Step<'_, '_> {
 
                 let row = stored.row(&space.id);
                 self.meter.keys(1)?;
-                self.meter.touch(self.draft, &row, false)?;
+                self.touch(&row, false)?;
                 if self.draft.row(&row).is_none() || self.may_replace_grant(&space, who) {
                     rows.push(Paid::new(row, self.signer, stored.to_content()));
                 }
@@ -506,7 +506,7 @@ impl Step<'_, '_> {
         }
 
         let row = rows::grant(&space.id, granter, epoch);
-        self.meter.touch(self.draft, &row, false)?;
+        self.touch(&row, false)?;
         let none = || {
             invalid(format!(
                 "the signer has no grant for epoch {epoch} to pass on"

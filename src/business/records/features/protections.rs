@@ -234,7 +234,7 @@ impl Step<'_, '_> {
         }
 
         let erased = rows::row(ERASED, &declared.prefix);
-        self.meter.touch(self.draft, &erased, false)?;
+        self.touch(&erased, false)?;
         let mut has_erased = false;
         self.draft.rows_of(&erased, |_, _| {
             has_erased = true;

@@ -393,7 +393,7 @@ impl Step<'_, '_> {
         let head = self.head(key.as_bytes(), true)?;
         if let Some(head) = &head {
             let replaced = rows::earlier(key.as_bytes(), head.version.number);
-            self.meter.touch(self.draft, &replaced, true)?;
+            self.touch(&replaced, true)?;
         }
         Ok(head)
     }

@@ -253,7 +253,7 @@ impl Step<'_, '_> {
 
         // One row decides it, so the work does not depend on the size of the space.
         let entries = rows::row(ENTRY, prefix);
-        self.meter.touch(self.draft, &entries, false)?;
+        self.touch(&entries, false)?;
         let is_closed = self.spaces.closings.overlapping(prefix).is_some();
         let mut has_entry = is_closed;
         if !is_closed {
@@ -389,8 +389,7 @@ impl Step<'_, '_> {
 
         for (key, head) in deleted {
             for number in head.oldest..head.version.number {
-                self.meter
-                    .touch(self.draft, &rows::earlier(key, number), true)?;
+                self.touch(&rows::earlier(key, number), true)?;
             }
         }
         Ok(())

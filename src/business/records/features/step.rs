@@ -86,6 +86,11 @@ impl Step<'_, '_> {
             && (is_reserved(key) || self.has(Feature::ConfidentialSpaces) && is_private_table(key))
     }
 
+    /// Counts reading `row`, and also changing it if `is_written` is set.
+    pub(crate) fn touch(&mut self, row: &[u8], is_written: bool) -> Result<(), Outcome> {
+        self.meter.touch(self.draft, row, is_written)
+    }
+
     /// Returns the newest version of `key`, after counting the work of reading or changing it.
     ///
     /// A frozen key can be read until the members agree to drop it. An owner alone could otherwise

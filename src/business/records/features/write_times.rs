@@ -54,8 +54,7 @@ impl Draft {
 impl Step<'_, '_> {
     /// Checks the erasure of `key` against the rules, after the members have begun to drop it.
     pub(crate) fn check_dropped_erasure(&mut self, key: &[u8]) -> Result<(), Outcome> {
-        self.meter
-            .touch(self.draft, &rows::row(WRITE_TIME, key), true)?;
+        self.touch(&rows::row(WRITE_TIME, key), true)?;
 
         if *self.signer == Signer::Vote || !self.spaces.needs_write_time(key) {
             let unread_time_us = 0;
@@ -78,7 +77,7 @@ impl Step<'_, '_> {
         }
 
         // Dropping has not reached the key yet, or the key equals the prefix and stays.
-        self.meter.touch(self.draft, &entry, false)?;
+        self.touch(&entry, false)?;
         let head = self.draft.head(key).filter(|head| *head != marker());
         Ok(head.map(|head| head.version.time_us))
     }

@@ -7,7 +7,7 @@ use consortium_application::forgettable::{ProposedValue, StandIns as _};
 use consortium_confidential::{Header, PRIVATE};
 use consortium_crypto::Digest;
 
-use super::wanted::{PAGE_ROWS, StandIns, forgettable_space, read_rows};
+use super::wanted::{PAGE_ROWS, StandIns, forgettable_space, read_body, read_rows};
 use crate::encoding::erasable::{ENVELOPE_SALT, proposed_prefix};
 use crate::encoding::rows::{self, CONFIDENTIAL, PROPOSED};
 
@@ -19,11 +19,8 @@ pub fn is_unsealed(reader: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8
     }
 
     // Before format 3, an ordinary forgettable space could lie under `_private/`.
-    forgettable_space(reader, key).is_some_and(|prefix| {
-        let row = rows::row(CONFIDENTIAL, prefix);
-        let found = read_rows(reader, &row, row.len(), 1);
-        found.iter().any(|(found, _)| *found == row)
-    })
+    forgettable_space(reader, key)
+        .is_some_and(|prefix| read_body(reader, &rows::row(CONFIDENTIAL, prefix)).is_some())
 }
 
 /// Returns whether an open agreement would write the value with `digest` to `key`, and the key has

@@ -84,7 +84,7 @@ pub(super) fn rows_of_kind(reader: &dyn Reader, kind: u8) -> impl Iterator<Item 
     pages.flatten()
 }
 
-fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
+pub(super) fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
     let (key, body) = read_rows(reader, row, row.len(), 1).pop()?;
     (key == row).then_some(body)
 }
@@ -178,17 +178,10 @@ impl Prefixes {
     /// Reads the prefixes from the state that `reader` gives access to.
     pub fn of(reader: &dyn Reader) -> Self {
         let mut prefixes = Self::default();
-        let mut from = vec![SPACE];
-        loop {
-            let rows = read_rows(reader, &from, 1, PAGE_ROWS);
-            let Some((last, _)) = rows.last() else {
-                return prefixes;
-            };
-            from = [last, &[0][..]].concat();
-            for (row, body) in &rows {
-                prefixes.note(row, body);
-            }
+        for (row, body) in rows_of_kind(reader, SPACE) {
+            prefixes.note(&row, &body);
         }
+        prefixes
     }
 
     fn note(&mut self, row: &[u8], body: &[u8]) {

@@ -409,11 +409,7 @@ impl Draft {
             self.drop_oldest(key, &mut head);
         }
 
-        self.remove_class(key, &head.version, Position::Newest);
-        if head.version.value.is_some() {
-            self.note_value(|| (Bytes::copy_from_slice(key), None));
-        }
-        self.counters.remove_newest(key, &head.version);
+        self.release_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
     }
 
