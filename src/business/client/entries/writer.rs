@@ -21,9 +21,9 @@ use super::path::Path;
 use super::source::Origin;
 use super::{Entries, Error};
 use crate::confidential::{
-    ConfidentialError, Keyring, PreparedWrite, Sealing, Storage, is_private_write,
+    ConfidentialError, Keyring, PreparedWrite, Sealing, Storage, is_possible, is_private_write,
+    private_keys, split,
 };
-use crate::confidential::{is_possible, private_keys, split};
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// An operation with plain keys and values that has passed the guard. Submit it at once, because

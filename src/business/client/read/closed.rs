@@ -26,8 +26,7 @@ use consortium_engine_client::unstable::{
     Attested, Hedge, Patience, Plan, ProofReader, Request, Response, gather, malformed, since,
     take_query_proof, value_of_query,
 };
-use consortium_records::first_key;
-use consortium_records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
+use consortium_records::{Closing, Next, Phase, Query, Range, digest_in, first_key, stand_in};
 
 use super::records::PageRequest;
 use crate::{Api, AskError, CertifiedValue, Members, Page, TrustRoot};

@@ -12,8 +12,7 @@ use consortium_engine_client::unstable::{
 use consortium_records::{Moment, Query};
 
 use super::closed::{closing_query, current_since_us, frozen_page};
-use crate::Proved;
-use crate::{AskError, Members, Page, TrustRoot};
+use crate::{AskError, Members, Page, Proved, TrustRoot};
 
 impl Page {
     /// Verifies a member's response to `request`, and returns its page.

@@ -18,8 +18,7 @@ use consortium_engine_client::unstable::{
 use consortium_records::Query;
 use futures_util::{FutureExt, TryFutureExt};
 
-use crate::Proved;
-use crate::{AskError, Members, Page, TrustRoot};
+use crate::{AskError, Members, Page, Proved, TrustRoot};
 
 /// The time after which the queries of a batch are read alone instead.
 const BATCH_LIMIT: Duration = Duration::from_secs(2);

@@ -11,8 +11,7 @@
 use bytes::Bytes;
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
 use consortium_engine_client::unstable::unproved;
-use consortium_records::first_key;
-use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query};
+use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query, first_key};
 use serde::{Deserialize, Serialize};
 
 use super::file_kind::{is_of_kind, layout, parse};

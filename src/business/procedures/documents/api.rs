@@ -2,8 +2,6 @@
 //!
 //! This is the public API, as `consortium::documents`. `docs/use/documents.md` is its guide.
 
-use std::fmt;
-
 use consortium_client::entries::Entries;
 use consortium_documents::Document;
 use serde_json::Value;
@@ -12,16 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::documents::{self, Destination};
 
 /// The reason why a document could not be stored or fetched.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct Error(Box<documents::Error>);
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for Error {}
 
 fn failed(error: impl Into<documents::Error>) -> Error {
     Error(Box::new(error.into()))

@@ -17,9 +17,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Request;
-use crate::entries::Entry;
 use crate::entries::source::Origin;
-use crate::entries::{Entries, Error};
+use crate::entries::{Entries, Entry, Error};
 use crate::{Client, Page};
 
 /// Facts about the ledger that were all requested after the same moment.
