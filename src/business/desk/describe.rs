@@ -6,6 +6,7 @@ use consortium_records::{Mode, Who};
 use consortium_rulebook::{
     Action, Companies, Derivation, Field, Figure, Form, Kind, Rulebook, Space,
 };
+use consortium_sheets::Json;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -13,7 +14,6 @@ use crate::actions::constants;
 use crate::api::{self, FieldType};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::{Book, text_of};
 

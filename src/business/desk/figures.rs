@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_client::entries::{Hidden, HiddenField, Periods};
 use consortium_rulebook::{Figure, Month, Space, Tally, View};
+use consortium_sheets::Json;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::actions::facts::only_fields;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::copy::{Item, LocalCopy};
 use crate::mirror::current::{Current, not_current};
 use crate::mirror::row::{Body, Row};

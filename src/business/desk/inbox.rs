@@ -6,6 +6,7 @@ use std::sync::Arc;
 use consortium_blocks::time;
 use consortium_crypto::Digest;
 use consortium_rulebook::{Action, Field, Kind, Space};
+use consortium_sheets::Json;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -15,7 +16,6 @@ use crate::actions::{constants, show_deadline, task_id};
 use crate::agreements::inbox::Listing;
 use crate::api::{Amount, Inbox, InboxItem, ItemKind, Subject};
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::current::Current;
 use crate::problem::Problem;
 use crate::spaces::{Book, short_key, whole_key};

@@ -35,7 +35,6 @@ mod health;
 mod http;
 mod import;
 mod inbox;
-mod json;
 mod listing;
 mod mail;
 mod migrate;

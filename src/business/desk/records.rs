@@ -10,6 +10,7 @@ use consortium_client::unstable::erasure_condition;
 use consortium_client::{Neighbours, closing_query};
 use consortium_records::{Condition, Query};
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
@@ -18,7 +19,6 @@ use crate::api::{self, HiddenReason};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
 use crate::erasure::has_erasable_values;
-use crate::json::Json;
 use crate::mirror::row::{Row, dispute_of};
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, text_of, whole_key};

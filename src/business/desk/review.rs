@@ -7,11 +7,11 @@ use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_client::entries;
 use consortium_records::Who;
 use consortium_rulebook::Space;
+use consortium_sheets::is_numeric;
 
 use crate::access::rights::{Denial, Right};
 use crate::config::{ALL_SPACES, Config};
 use crate::desk::Desk;
-use crate::json::is_numeric;
 use crate::problem::Problem;
 use crate::spaces::Book;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use consortium_crypto::{Digest, sha256};
 use consortium_rulebook::{Field, Kind as FieldKind, Space};
-use consortium_sheets::Layout;
+use consortium_sheets::{Json, Layout};
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 use url::form_urlencoded;
@@ -21,7 +21,6 @@ use crate::access::view::View;
 use crate::api;
 use crate::desk::Desk;
 use crate::erasure::has_erasable_values;
-use crate::json::Json;
 use crate::listing::Selection;
 use crate::migrate::SavedItem;
 use crate::mirror::table::KeyRange;

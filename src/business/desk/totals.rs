@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_rulebook::{Field, Space};
+use consortium_sheets::{Json, is_numeric};
 
 use crate::access::view::View;
 use crate::api::{Lack, PartialSum};
 use crate::decimal::Decimal;
-use crate::json::{Json, is_numeric};
 use crate::mirror::row::Row;
 use crate::spaces::short_key;
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use consortium_util::json::{self as strict, VALUE_DEPTH_MAX};
 use serde_json::value::RawValue;
 
+use crate::Json;
 use crate::error::{Problem, shown};
 
 /// The fields of an object, with their values as JSON text.
@@ -67,17 +68,18 @@ pub(crate) fn push_name(name: &str, out: &mut Vec<u8>) {
 /// Appends the canonical form of the JSON value `text`.
 pub(crate) fn push_value(text: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
     check(text, VALUE_DEPTH_MAX)?;
-    let value = serde_json::from_str(text).map_err(invalid)?;
-    Canonical { out, trims: false }.value(value)
+    let value = Json::parse_own(text.as_bytes()).expect("checked JSON must parse");
+    out.extend(value.into_sorted().to_string().bytes());
+    Ok(())
 }
 
 /// Returns the canonical form of `object`.
 pub(crate) fn of_object(object: &Object<'_>) -> Result<Vec<u8>, Problem> {
     check_values(object)?;
 
-    let out = &mut Vec::new();
-    Canonical { out, trims: false }.object(object)?;
-    Ok(std::mem::take(out))
+    let mut out = Vec::new();
+    push_value(&serde_json::to_string(object).map_err(invalid)?, &mut out)?;
+    Ok(out)
 }
 
 /// Returns whether two values are equal, or are JSON objects that differ only in their spaces, the
@@ -88,59 +90,7 @@ pub fn is_same_value(one: &[u8], other: &[u8]) -> bool {
 
 /// Returns the bytes by which [`is_same_value`] compares `value`, if that is a JSON object.
 pub fn comparable(value: &[u8]) -> Option<Vec<u8>> {
-    let object = object(str::from_utf8(value).ok()?).ok()?;
-    check_values(&object).ok()?;
-
-    let out = &mut Vec::new();
-    Canonical { out, trims: true }.object(&object).ok()?;
-    Some(std::mem::take(out))
-}
-
-/// Writes values that have passed [`check`], which bounds the recursion.
-struct Canonical<'a> {
-    out: &'a mut Vec<u8>,
-    /// Whether `1.50` becomes `1.5`.
-    trims: bool,
-}
-
-impl Canonical<'_> {
-    fn value(&mut self, value: &RawValue) -> Result<(), Problem> {
-        let text = value.get();
-        if text.starts_with('{') {
-            self.object(&serde_json::from_str(text).map_err(invalid)?)?;
-        } else if text.starts_with('[') {
-            let items: Vec<&RawValue> = serde_json::from_str(text).map_err(invalid)?;
-            self.out.push(b'[');
-            for (index, item) in items.into_iter().enumerate() {
-                if index > 0 {
-                    self.out.push(b',');
-                }
-                self.value(item)?;
-            }
-            self.out.push(b']');
-        } else if text.starts_with('"') {
-            let string: String = serde_json::from_str(text).map_err(invalid)?;
-            push_string(&string, self.out);
-        } else if self.trims && text.contains('.') && !text.contains(['e', 'E']) {
-            let trimmed = text.trim_end_matches('0').trim_end_matches('.');
-            self.out.extend_from_slice(trimmed.as_bytes());
-        } else {
-            self.out.extend_from_slice(text.as_bytes());
-        }
-        Ok(())
-    }
-
-    fn object(&mut self, object: &Object<'_>) -> Result<(), Problem> {
-        self.out.push(b'{');
-        for (index, (name, value)) in object.iter().enumerate() {
-            if index > 0 {
-                self.out.push(b',');
-            }
-            push_string(name, self.out);
-            self.out.push(b':');
-            self.value(value)?;
-        }
-        self.out.push(b'}');
-        Ok(())
-    }
+    let mut object = Json::parse_object(value)?.into_sorted();
+    object.trim();
+    Some(object.to_string().into())
 }

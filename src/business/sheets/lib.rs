@@ -27,6 +27,7 @@ mod declared;
 mod delimited;
 mod error;
 mod evidence;
+mod exact;
 mod export;
 mod findings;
 mod header;
@@ -57,6 +58,7 @@ pub use self::column::Kind;
 pub use self::conventions::Conventions;
 pub use self::declared::means;
 pub use self::error::{Error, Problem};
+pub use self::exact::{Json, is_numeric};
 pub use self::export::{
     Edit, Fields, HEADINGS, ListCell, ListColumn, ListWriter, RECORD_HEADINGS, WorkbookError,
 };

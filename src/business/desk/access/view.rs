@@ -10,12 +10,12 @@
 use bytes::Bytes;
 use consortium_client::entries::HiddenField;
 use consortium_rulebook::{Field, Figure, Month, Space, SpaceTotal};
+use consortium_sheets::{Json, is_numeric};
 
 use super::caller::Caller;
 use super::rights::{Denial, Right, split};
 use crate::api::{Lack, RecordState};
 use crate::config::Grant;
-use crate::json::{Json, is_numeric};
 use crate::mirror::row::{Body, Row};
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;

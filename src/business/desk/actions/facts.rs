@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_rulebook::{Action, Availability, PrivateWrite, View};
+use consortium_sheets::Json;
 
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::row::Row;
 use crate::problem::Problem;
 use crate::spaces::Book;

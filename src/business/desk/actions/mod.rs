@@ -22,6 +22,7 @@ use consortium_blocks::time;
 use consortium_crypto::{Digest, sha256};
 use consortium_records::Who;
 use consortium_rulebook::{Action, Availability, Deadline, Space};
+use consortium_sheets::Json;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -30,7 +31,6 @@ use crate::access::caller::Caller;
 use crate::access::rights::{Denial, Right};
 use crate::api::{self, ActionRequest, AgreementState, Change, OpenAction, Performed};
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, whole_key};

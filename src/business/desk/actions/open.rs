@@ -401,8 +401,8 @@ mod tests {
     use consortium_rulebook::Rulebook;
 
     use super::*;
-    use crate::json::Json;
     use crate::mirror::table::{KeyRange, Table};
+    use consortium_sheets::Json;
 
     const RULEBOOK: &str = r#"
         edition = 2

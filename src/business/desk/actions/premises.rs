@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_records::{Condition, Update};
 use consortium_rulebook::{Action, Kind, Premise, Space};
+use consortium_sheets::Json;
 
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, whole_key};

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_client::entries::Content;
 use consortium_records::{Condition, Mode, Update};
 use consortium_rulebook::{Field, Space};
+use consortium_sheets::Json;
 
 use crate::decimal::Decimal;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::is_keyless;
 

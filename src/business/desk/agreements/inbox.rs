@@ -17,6 +17,7 @@ use consortium_client::confidential::is_private;
 use consortium_crypto::Digest;
 use consortium_records::{Agreement, AgreementState, Condition, Who, record_of_part};
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 use futures_util::{StreamExt, stream};
 
 use super::case::{Case, Draft, may};
@@ -29,7 +30,6 @@ use crate::api::{self, AgreementSummary, Inbox, InboxItem, ItemKind};
 use crate::desk::{Desk, lock};
 use crate::erasure::has_erasable_values;
 use crate::inbox::{lasting, tasks_performed_by};
-use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::Book;
 use crate::store::Shelf;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_client::confidential::is_private;
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use super::case::Case;
 use crate::api::Subject;
 use crate::inbox::amount_of;
-use crate::json::Json;
 use crate::mirror::Mirror;
 use crate::spaces::{Book, is_keyless};
 

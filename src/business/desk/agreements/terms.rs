@@ -18,11 +18,11 @@ use consortium_documents::Document;
 use consortium_records::unstable::{is_erasure_count, is_total_key};
 use consortium_records::{Agreement, Condition, FieldSet, FieldValue};
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use super::case::Case;
 use crate::api::{self, Action, AgreementDocument, Fields, Summary, Term};
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::Problem;
 use crate::records::show_hidden;
 use crate::spaces::{Book, short_key, text_of};

@@ -22,7 +22,7 @@ use consortium_client::unstable::derived_records;
 use consortium_crypto::{Digest, sha256};
 use consortium_records::{Condition, Transaction, Update, Who};
 use consortium_rulebook::Space;
-use consortium_sheets::{Entry, Layout, Options, Preview, Reader, Zone};
+use consortium_sheets::{Entry, Json, Layout, Options, Preview, Reader, Zone};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
@@ -31,7 +31,6 @@ use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{self, ImportRow, NewReader, Removal, RowProblem, Verdict};
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, short_key, text_of};
 use crate::store::random;

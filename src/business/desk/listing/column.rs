@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use consortium_blocks::time;
 use consortium_rulebook::{Field, Kind};
+use consortium_sheets::{Json, is_numeric};
 use unicode_normalization::{UnicodeNormalization, is_nfc};
 
 use super::language::Language;
 use crate::access::view::{View, Visible};
 use crate::api::Lack;
 use crate::decimal::Decimal;
-use crate::json::{Json, is_numeric};
 use crate::problem::{Code, Problem};
 use crate::spaces::text_of;
 

@@ -1,12 +1,11 @@
 //! Finds the words of a search in what a record shows.
 
 use consortium_rulebook::{Field, Kind};
-use consortium_sheets::Word;
+use consortium_sheets::{Json, Word};
 
 use super::column::Column;
 use super::language::Language;
 use crate::access::view::Visible;
-use crate::json::Json;
 
 /// A word that a record must show.
 pub(super) enum Term {

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use calamine::{Data, Reader, Xlsx};
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_rulebook::Rulebook;
-use consortium_sheets::ListColumn;
+use consortium_sheets::{Json, ListColumn};
 
 use super::column::time_of;
 use super::conditions::Verdict;
 use super::*;
-use crate::json::Json;
 use crate::mirror::row::Body;
 use crate::mirror::section::Matches;
 use crate::spaces::short_key;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consortium_blocks::time;
-use consortium_sheets::{ListCell, ListColumn, ListWriter, WorkbookError, Zone};
+use consortium_sheets::{Json, ListCell, ListColumn, ListWriter, WorkbookError, Zone};
 use serde_json::json;
 
 use super::column::Column;
@@ -12,7 +12,6 @@ use crate::access::caller::Caller;
 use crate::access::view::{View, Visible};
 use crate::api::{Gap, Lack, RecordState};
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use consortium_client::entries::{Breach, Content, Entry, Hidden, HiddenField, Unreadable};
 use consortium_client::unstable::has_erasable_value;
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use crate::api::{Lack, RecordState};
-use crate::json::Json;
 
 /// The memory that a row and each of its values take, besides their text.
 const ROW_BYTES: usize = 384;

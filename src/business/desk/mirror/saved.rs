@@ -17,13 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_client::entries::{Hidden, HiddenField};
 use consortium_crypto::Digest;
+use consortium_sheets::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::copy::LocalCopy;
 use super::row::{Body, Row};
 use super::table::{KeyRange, Table};
-use crate::json::Json;
 use crate::spaces::{Book, text_of};
 use crate::store::{Found, Store};
 

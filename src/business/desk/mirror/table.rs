@@ -14,11 +14,11 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use super::row::Row;
 use super::section::SectionRows;
 use super::writers::Writers;
-use crate::json::Json;
 use crate::totals::Totals;
 
 /// A longer section is split in two. A page adds up the rows of two sections and the totals of all

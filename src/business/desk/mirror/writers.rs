@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_sheets::Json;
 
 use super::row::{Row, is_short};
-use crate::json::Json;
 
 #[derive(Default)]
 pub(super) struct Writers {

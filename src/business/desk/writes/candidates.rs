@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_client::Api;
 use consortium_records::{PARTIES_MAX, Update, Who};
 use consortium_rulebook::{Field, Kind, Space};
+use consortium_sheets::Json;
 
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::{Book, whole_key};
 

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use consortium_client::unstable::derived_records;
 use consortium_records::{Condition, FieldSet, Update};
 use consortium_rulebook::{Derivation, Field, Space};
+use consortium_sheets::Json;
 
 use super::rejection;
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::Problem;
 use crate::spaces::{Book, is_keyless};
 

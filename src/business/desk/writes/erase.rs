@@ -12,6 +12,7 @@ use consortium_client::entries::{Content, Error};
 use consortium_crypto::sha256;
 use consortium_records::Update;
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use super::rejection;
 use crate::access::caller::Caller;
@@ -19,7 +20,6 @@ use crate::access::rights::Right;
 use crate::api::{Erased, Erasure};
 use crate::desk::Desk;
 use crate::documents::explain;
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, text_of, whole_key};
 

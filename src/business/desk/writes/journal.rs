@@ -17,13 +17,13 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, sha256};
 use consortium_machine::business_mutants::Bug;
 use consortium_records::Condition;
+use consortium_sheets::Json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::access::caller::Caller;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::store::{Found, Key, Shelf, key_of, now_s};
 

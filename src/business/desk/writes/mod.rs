@@ -13,6 +13,7 @@ pub(crate) mod trial;
 pub(crate) mod unconfirmed;
 
 use consortium_records::Update;
+use consortium_sheets::Json;
 
 use self::derived::final_key;
 use self::journal::{Failure, Ticket};
@@ -22,7 +23,6 @@ use crate::access::rights::Right;
 use crate::actions::premises::Premises;
 use crate::api::{Change, Trial, Written};
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 

@@ -7,13 +7,13 @@ use consortium_records::{
     Agreement, Condition, FieldSet, Operation, Proposal, Transaction, Update, Who,
 };
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 use serde_json::value::RawValue;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::access::view::View;
 use crate::api::{Action, Change};
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, is_keyless, whole_key};
 

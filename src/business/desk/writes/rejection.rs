@@ -9,8 +9,8 @@ use consortium_membership::register::{LimitRefusal, Refusal};
 use consortium_records::unstable::Cause;
 use consortium_records::{Code as LedgerCode, Update};
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 

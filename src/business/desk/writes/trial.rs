@@ -8,13 +8,13 @@ use consortium_client::failed_key_of;
 use consortium_client::unstable::erasure_condition;
 use consortium_records::{Condition, FieldSet, Operation, Update, Who};
 use consortium_rulebook::Space;
+use consortium_sheets::Json;
 
 use super::plan::{Plan, check_types, encode, proposal_of, write_of};
 use super::rejection;
 use crate::access::caller::Caller;
 use crate::api::Change;
 use crate::desk::Desk;
-use crate::json::Json;
 use crate::problem::{Code, Problem};
 use crate::spaces::{Book, text_of};
 

@@ -1,4 +1,4 @@
-//! JSON whose numbers keep their digits, and its two forms on the ledger and in the API.
+//! JSON whose numbers keep their digits, and its two forms on the ledger and in the desk's API.
 //!
 //! Records have numbers of up to 38 digits, which `serde_json`, JavaScript and most generated
 //! clients would round. The API therefore has them as strings, and the types in the rulebook say
@@ -12,7 +12,7 @@ use consortium_util::json::{self, Reader, Token, VALUE_DEPTH_MAX};
 use serde_json::{Map, Value};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Json {
+pub enum Json {
     #[default]
     Null,
     Bool(bool),
@@ -24,17 +24,18 @@ pub(crate) enum Json {
 
 impl Json {
     /// Returns `None` for anything that rules would not read, such as a repeated field.
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         json::check(bytes, VALUE_DEPTH_MAX).ok()?;
         Self::parse_own(bytes)
     }
 
     /// Like [`Json::parse`] without its checks, for text that was written from a `Json`.
-    pub(crate) fn parse_own(bytes: &[u8]) -> Option<Self> {
+    pub fn parse_own(bytes: &[u8]) -> Option<Self> {
         Self::read(&mut Reader::new(bytes, VALUE_DEPTH_MAX).ok()?).ok()
     }
 
-    pub(crate) fn parse_object(bytes: &[u8]) -> Option<Self> {
+    /// Like [`Json::parse`], but only for an object.
+    pub fn parse_object(bytes: &[u8]) -> Option<Self> {
         Self::parse(bytes).filter(|json| matches!(json, Self::Object(_)))
     }
 
@@ -66,21 +67,22 @@ impl Json {
     }
 
     /// Returns the fields of an object, and none for any other value.
-    pub(crate) fn fields(&self) -> &[(Box<str>, Self)] {
+    pub fn fields(&self) -> &[(Box<str>, Self)] {
         if let Self::Object(fields) = self {
             return fields;
         }
         &[]
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
+    /// Returns a field of an object.
+    pub fn get(&self, name: &str) -> Option<&Self> {
         let found = self.fields().iter().find(|(known, _)| **known == *name);
         found.map(|(_, value)| value)
     }
 
     /// Returns the first field that is not `declared`. If `may_remove` is set, a field that an
     /// earlier rulebook may have declared can be null.
-    pub(crate) fn unknown_field(&self, declared: &[Field], may_remove: bool) -> Option<&str> {
+    pub fn unknown_field(&self, declared: &[Field], may_remove: bool) -> Option<&str> {
         let found = self.fields().iter().find(|(name, value)| {
             let is_ordinary = name.starts_with(|first: char| first.is_ascii_alphabetic());
             let is_removal = may_remove && is_ordinary && *value == Self::Null;
@@ -90,7 +92,7 @@ impl Json {
     }
 
     /// Returns the text of a string, a number or a boolean.
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         match self {
             Self::Number(text) | Self::String(text) => Some(text),
             Self::Bool(true) => Some("true"),
@@ -100,7 +102,7 @@ impl Json {
     }
 
     /// Orders the fields of every object by their names.
-    pub(crate) fn into_sorted(self) -> Self {
+    pub fn into_sorted(self) -> Self {
         match self {
             Self::Array(items) => Self::Array(items.into_iter().map(Self::into_sorted).collect()),
             Self::Object(fields) => {
@@ -112,8 +114,20 @@ impl Json {
         }
     }
 
+    /// Removes the zeros at the end of fractions, so that `1.50` becomes `1.5`.
+    pub(crate) fn trim(&mut self) {
+        match self {
+            Self::Number(digits) if digits.contains('.') && !digits.contains(['e', 'E']) => {
+                *digits = digits.trim_end_matches('0').trim_end_matches('.').into();
+            }
+            Self::Array(items) => items.iter_mut().for_each(Self::trim),
+            Self::Object(fields) => fields.iter_mut().for_each(|(_, value)| value.trim()),
+            Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) => {}
+        }
+    }
+
     /// Calls `visit` with this value and all that it contains.
-    pub(crate) fn walk<'a>(&'a self, visit: &mut impl FnMut(&'a Self)) {
+    pub fn walk<'a>(&'a self, visit: &mut impl FnMut(&'a Self)) {
         visit(self);
         if let Self::Array(items) = self {
             items.iter().for_each(|item| item.walk(visit));
@@ -124,7 +138,7 @@ impl Json {
     }
 
     /// Returns the form that the API has for an object.
-    pub(crate) fn to_fields(&self) -> Option<Map<String, Value>> {
+    pub fn to_fields(&self) -> Option<Map<String, Value>> {
         let Value::Object(fields) = self.to_api() else {
             return None;
         };
@@ -132,7 +146,7 @@ impl Json {
     }
 
     /// Returns the form that the API has.
-    pub(crate) fn to_api(&self) -> Value {
+    pub fn to_api(&self) -> Value {
         match self {
             Self::Null => Value::Null,
             Self::Bool(value) => Value::Bool(*value),
@@ -158,7 +172,7 @@ impl Json {
 
     /// Turns the strings of a request into numbers where the `declared` fields have numbers. Any
     /// other mistake is left to the rules, which name its field.
-    pub(crate) fn restore_numbers(&mut self, declared: &[Field]) {
+    pub fn restore_numbers(&mut self, declared: &[Field]) {
         let Self::Object(fields) = self else {
             return;
         };
@@ -226,6 +240,7 @@ fn write_string(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str("\"")
 }
 
-pub(crate) fn is_numeric(field: &Field) -> bool {
+/// Returns whether the values of `field` are numbers.
+pub fn is_numeric(field: &Field) -> bool {
     Form::of(&field.kind).is_number()
 }
