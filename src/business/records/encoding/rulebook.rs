@@ -154,15 +154,16 @@ impl RulebookProposal {
                 "each space must have a declaration",
             )?;
 
-            // Members cannot read such values, so the total would always be zero.
+            // Members cannot read such values, so the total would always be zero. Numbers are in the
+            // keys, and references from such a space prevent every deletion instead.
             for total in declarations.totals() {
                 let source = spaces.iter().find(|space| space.prefix == total.source);
                 let is_hidden =
                     |space: &SpaceTerms| space.readers.is_some() || space.settings.is_forgettable;
-                let is_readable =
-                    total.measure == Measure::Highest || !source.is_some_and(is_hidden);
+                let needs_values =
+                    !matches!(total.measure, Measure::Highest | Measure::References(_));
                 require(
-                    is_readable,
+                    !needs_values || !source.is_some_and(is_hidden),
                     "a total must be over values that members can read",
                 )?;
             }
