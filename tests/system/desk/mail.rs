@@ -287,8 +287,9 @@ async fn tokens_are_renewed_and_stay_out_of_the_log(world: &World) {
     log += &read("alice/desk.log");
     desk.kill();
 
-    let http = desk.stranger().http;
-    let consent = http.get(format!("{issuer}/consent")).send().await.unwrap();
+    // The provider closes an idle connection, so each request gets a new client.
+    let ask = |desk: &Desk, path| desk.stranger().http.get(format!("{issuer}/{path}")).send();
+    let consent = ask(&desk, "consent").await.unwrap();
     let refresh_token = consent.text().await.unwrap();
     save("refresh.token", &refresh_token);
     let old_tokens = read("mail.tokens");
@@ -307,7 +308,7 @@ async fn tokens_are_renewed_and_stay_out_of_the_log(world: &World) {
     let tokens = read("mail.tokens");
     assert!(BTreeSet::from_iter(tokens.lines()).len() > 1, "{tokens}");
 
-    http.get(format!("{issuer}/outage")).send().await.unwrap();
+    ask(&desk, "outage").await.unwrap();
     erp.write(&bill("delayed")).await.unwrap();
     until_metric(&erp, "problem{check=\"mail\"} 1").await;
 

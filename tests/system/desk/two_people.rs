@@ -52,7 +52,7 @@ async fn a_change_above_the_limit_waits_for_two_people() {
         assert_eq!(problem(erp.write(&changes).await), "needs_approval");
     }
 
-    let sheet = "key,cents\nb,60\nc,60\n";
+    let sheet = "key,cents\nb,60\nc,70\n";
     let preview = erp
         .upload("/v1/spaces/salaries/import-previews", sheet)
         .await
