@@ -11,7 +11,9 @@ use consortium_rulebook::{Field, Form, Kind};
 use consortium_util::json::{self, Reader, Token, VALUE_DEPTH_MAX};
 use serde_json::{Map, Value};
 
+/// A JSON value. The fields of an object keep their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "these are the types of JSON")]
 pub enum Json {
     #[default]
     Null,
