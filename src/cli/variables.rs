@@ -36,7 +36,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "partner" => command == "member invite",
         "prefix" => command == "history",
         "totals" => matches!(command, "get" | "list"),
-        "with" => command == "import",
+        "skip" | "with" => command == "import",
         "version" => command == "rulebook prove",
         "force" => matches!(command, "space close" | "member leave"),
         // A variable for `submit` must not make a script skip its vote or its closing.

@@ -329,7 +329,7 @@ test("a list adds up only what is asked for, and is saved and exported", async (
   await exec("python3", ["-m", "zipfile", "-e", workbook, join(ledger.folder, "workbook")]);
   assert.match(ledger.read("workbook/xl/worksheets/sheet1.xml"), /<v>7544\.44<.*<v>7777\.77</);
   const cells = ledger.read("workbook/xl/sharedStrings.xml");
-  const headings = cells.slice(0, cells.indexOf("Stamp")).match(/<si>/g);
+  const headings = cells.slice(0, cells.indexOf("Stamp")).match(/<\/si>/g);
   assert.equal(headings.length, (await user.texts("thead th:not(.select)")).length);
   await user.click("Delete the saved view");
   assert.doesNotMatch(await user.sees(/is deleted/), /To pay/);
