@@ -59,10 +59,14 @@ pub enum Problem {
     Empty,
     #[error("the text is not valid {encoding}")]
     Undecodable { encoding: &'static str },
+    #[error("the text is UTF-8, not {encoding}")]
+    Utf8 { encoding: &'static str },
     #[error("the row is longer than 1 MiB, or a quote in it is never closed")]
     LongRow,
     #[error("a quote in the row is never closed")]
     OpenQuote,
+    #[error("a cell starts with a quote, but goes on after the next one")]
+    StrayQuote,
     #[error(
         "a quote in the column {} encloses lines that look like rows",
         shown(column)
@@ -90,6 +94,8 @@ pub enum Problem {
     UnnamedColumn { number: usize, cell: String },
     #[error("the row has {cells} of the header's {columns} cells")]
     ShortRow { cells: usize, columns: usize },
+    #[error("the row has {cells} cells, but the header has {columns}")]
+    WideRow { cells: usize, columns: usize },
     #[error("the row has no key in the column {}", shown(column))]
     NoKey { column: String },
     #[error("the column {} contains a control character", shown(column))]
@@ -232,6 +238,7 @@ impl Problem {
                 "save it as UTF-8, or name its encoding, such as --encoding windows-1252",
                 "save it as \"CSV UTF-8\", or name its encoding, such as windows-1252",
             ),
+            Self::Utf8 { .. } => either("add --encoding utf-8", "choose the encoding UTF-8"),
             Self::JsonArray => either("convert it with `jq -c '.[]'`", "save the records as CSV"),
             Self::NoHeader => either(
                 "if the file has no headings, add --header-row 0 and name the columns as in \
@@ -285,7 +292,7 @@ impl Problem {
                 let skip = if *is_clear {
                     "--totals skip"
                 } else {
-                    "--skip LINE"
+                    "--skip LINE or --skip-like LINE"
                 };
                 either(
                     &format!(
@@ -349,6 +356,10 @@ impl Problem {
                 either("remove the row, or shorten --prefix", "remove the row")
             }
             Self::OpenQuote => "remove the stray quote, or close it".into(),
+            Self::StrayQuote => {
+                "remove the quote, or quote the whole cell and double those in it".into()
+            }
+            Self::WideRow { .. } => "put quotes around the cell that contains a separator".into(),
             Self::LongRow
             | Self::Mismatch { .. }
             | Self::ShortRow { .. }

@@ -23,6 +23,8 @@ pub(crate) struct Findings {
     subtotals: Vec<(u64, Verdict)>,
     /// The first line and column in which a stray quote may have made one cell of several rows.
     stray_quote: Option<(u64, usize)>,
+    /// The fewest cells that a row has.
+    narrowest: usize,
     patterns: Patterns,
     lines: BTreeSet<u64>,
 }
@@ -45,6 +47,7 @@ impl Findings {
                 .collect(),
             subtotals: Vec::new(),
             stray_quote: None,
+            narrowest: usize::MAX,
             patterns: Patterns::new(&options.layout.skip)?,
             lines: options.layout.skip_lines.iter().copied().collect(),
         };
@@ -95,6 +98,7 @@ impl Findings {
                 detector.end_section();
                 continue;
             }
+            self.narrowest = self.narrowest.min(row.cell_count());
             for (column, evidence) in columns.iter().zip(&mut self.evidence) {
                 evidence.add(column, &row);
             }
@@ -137,6 +141,18 @@ impl Findings {
         example.map_or(Ok(()), |cell| {
             Err(Problem::UnknownTypes { cell, types }.into())
         })
+    }
+
+    /// Fails if a separator within a cell may have pushed an empty cell beyond the `header`. Some
+    /// programs end every row with a separator.
+    pub(crate) fn check_end(&self, row: &Row, header: &Header) -> Result<(), Problem> {
+        let cells = row.cell_count();
+        let columns = header.width;
+        let is_wide = header.separator.is_some() && cells > columns.max(self.narrowest);
+        if is_wide && row.cell(cells - 1).trim().is_empty() {
+            return Err(Problem::WideRow { cells, columns });
+        }
+        Ok(())
     }
 
     /// Returns why `row` is skipped, if it is.

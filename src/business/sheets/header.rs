@@ -36,6 +36,8 @@ pub(crate) struct Header {
     /// It is 0 in a file without headings, whose `cells` are all empty.
     pub(crate) line: u64,
     pub(crate) cells: Vec<String>,
+    /// The number of its cells, with the empty ones at its end.
+    pub(crate) width: usize,
     /// Whether the user has stated its line, or it has known headings and no figures.
     pub(crate) is_certain: bool,
 }
@@ -203,6 +205,7 @@ impl Header {
         Ok(Self {
             separator,
             line,
+            width: cells.len().max(best.row.cell_count()),
             cells,
             is_certain: stated_line.is_some() || best.known > 0 && !best.has_figure,
         })

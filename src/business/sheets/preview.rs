@@ -99,7 +99,7 @@ impl<R: Read + Seek> Format<R> {
     fn of_table(mut table: Table<R>, options: &mut Options) -> Result<Self, Error> {
         if let Some(export) = Export::recognise(&table.header, options)? {
             if let Source::Csv(rows) = &mut table.source {
-                rows.is_exact = true;
+                rows.make_exact();
             }
             return Ok(Self::Export(table, Box::new(export)));
         }

@@ -254,6 +254,7 @@ impl Ordinary {
             return Ok(None);
         }
         header.check_width(row, &columns.numbered).map_err(at_row)?;
+        self.findings.check_end(row, header).map_err(at_row)?;
 
         if options.layout.lines.is_some() {
             let value = columns.value(row, &[]).map_err(at_row)?;

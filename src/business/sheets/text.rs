@@ -59,6 +59,8 @@ pub(crate) struct Text<R> {
     line: u64,
     row_bytes: usize,
     is_decoded: bool,
+    /// Whether all bytes so far were ASCII, which says nothing about the encoding.
+    is_ascii: bool,
     /// Whether the caller has tried to read beyond the end.
     pub(crate) is_exhausted: bool,
 }
@@ -74,6 +76,7 @@ impl<R: Read> Text<R> {
             line: 1,
             row_bytes: 0,
             is_decoded: false,
+            is_ascii: true,
             is_exhausted: false,
         }
     }
@@ -95,6 +98,18 @@ impl<R: Read> Text<R> {
         decoded.reserve(room.expect("a chunk is short"));
         let (result, _) =
             decoder.decode_to_string_without_replacement(&raw[..length], decoded, self.is_decoded);
+
+        // Any bytes are valid in most legacy encodings, so a wrong one would garble the text.
+        let raw = &raw[..length];
+        if self.is_ascii && !raw.is_ascii() {
+            self.is_ascii = false;
+            let mut parts = raw.utf8_chunks();
+            let is_utf_8 = parts.next().is_some_and(|part| !part.valid().is_ascii());
+            if is_utf_8 && parts.next().is_none() && decoder.encoding() != UTF_8 {
+                let encoding = decoder.encoding().name();
+                return Err(io::Error::other(Error::from(Problem::Utf8 { encoding })));
+            }
+        }
 
         if self.has_bare_returns {
             *decoded = decoded.replace('\r', "\n");

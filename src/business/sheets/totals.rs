@@ -15,8 +15,6 @@ const CENT: f64 = 0.011;
 const ROUNDING: f64 = 1e-3;
 /// A last row that exceeds the sum by at most this factor may be the total with its tax.
 const TAX_FACTOR_MAX: f64 = 1.3;
-/// With fewer rows above it, too many ordinary amounts fall into that range.
-const TAXED_ROWS_MIN: u64 = 3;
 
 /// The value of a cell with a decimal point, and with a decimal comma. A sum only has to be close,
 /// so floats suffice.
@@ -34,9 +32,7 @@ enum Fit {
 pub(crate) enum Verdict {
     /// Only a person can say whether it is a subtotal.
     Doubtful,
-    /// It is an exact sum, but looks like a record. A clear total in the last row confirms it.
-    Sum,
-    /// It is an exact sum, and stands out or is the last row.
+    /// It is an exact sum, and does not look like a record.
     Clear,
 }
 
@@ -71,6 +67,8 @@ impl Sum {
 struct Sums {
     records: Sum,
     since_subtotal: Sum,
+    /// Like `since_subtotal`, if a row that repeats the only amount of its section is a subtotal.
+    since_repeat: Sum,
     /// A total can leave out an opening balance, or be the first row itself.
     after_first: Sum,
     /// This is the total if the rows that seemed to be subtotals are records.
@@ -110,6 +108,7 @@ impl Above {
 struct Look {
     stands_out: bool,
     has_code: bool,
+    has_key: bool,
     is_last: bool,
 }
 
@@ -123,12 +122,27 @@ impl Sums {
 
         let ends_table = look.is_last && !look.has_code;
         let factor = value / self.records.value;
-        let is_taxed =
-            self.records.count >= TAXED_ROWS_MIN && (1.0..=TAX_FACTOR_MAX).contains(&factor);
+        // Few rows often fit by chance, and a row with a key of its own is more likely a record.
+        let rows_min = if look.has_key { 2 } else { 1 };
+        let is_taxed = self.records.count > rows_min && (1.0..=TAX_FACTOR_MAX).contains(&factor);
         let is_near = self.all_rows.fit(value, 2) > Fit::Far
             || look.stands_out && self.after_first.fit(value, 2) > Fit::Far
-            || ends_table && (is_taxed || self.records.fit(value, 1) > Fit::Far);
+            || ends_table && (is_taxed || self.records.fit(value, rows_min) > Fit::Far);
         if is_near { fit.max(Fit::Near) } else { fit }
+    }
+
+    /// Above a total, the subtotals have counted every amount a second time.
+    fn fit_with_repeats(&self, value: f64, is_last: bool) -> Fit {
+        let fit = self.since_repeat.fit(value, 2);
+        let twice = self.all_rows.fit(2.0 * value, 4);
+        if is_last { fit.max(twice) } else { fit }
+    }
+
+    fn fit_of_repeat(&self, value: f64) -> Fit {
+        match self.since_repeat.count {
+            1 => self.since_repeat.fit(value, 1),
+            _ => Fit::Far,
+        }
     }
 }
 
@@ -139,7 +153,9 @@ pub(crate) struct Detector {
     /// The line and the figures of the first row, unless it has a code.
     first: Option<(u64, Vec<Figure>)>,
     found: Vec<(u64, Verdict)>,
-    ends_with_total: bool,
+    /// The lines that repeat the only amount of their section. They count as records, unless other
+    /// sums suggest otherwise.
+    repeats: Vec<u64>,
 }
 
 impl Detector {
@@ -160,16 +176,32 @@ impl Detector {
             record_count: 0,
             first: None,
             found: Vec::new(),
-            ends_with_total: false,
+            repeats: Vec::new(),
         }
     }
 
     pub(crate) fn add(&mut self, row: &Row, is_last: bool) {
         let figures = Vec::from_iter((0..self.columns.len()).map(|index| self.figure(row, index)));
-        if self.record_count == 0 && !self.has_code(row, &figures) {
+        let has_code = self.has_code(row, &figures);
+        if self.record_count == 0 && !has_code {
             self.first = Some((row.line, figures.clone()));
         }
-        let verdict = self.judge(row, &figures, is_last);
+
+        let mut verdict = self.judge(row, &figures, is_last);
+        let is_exact = |fit: &dyn Fn(&Sums, f64) -> Fit| {
+            verdict.is_none() && !has_code && self.fits(&figures, fit).min() == Some(Fit::Exact)
+        };
+        let is_repeat = is_exact(&Sums::fit_of_repeat);
+        if is_exact(&|sums, value| sums.fit_with_repeats(value, is_last))
+            || is_repeat && matches!(self.found.last(), Some((_, Verdict::Doubtful)))
+        {
+            verdict = Some(Verdict::Doubtful);
+            let repeats = self.repeats.drain(..);
+            self.found
+                .extend(repeats.map(|line| (line, Verdict::Doubtful)));
+        } else if is_repeat {
+            self.repeats.push(row.line);
+        }
 
         for (above, figure) in self.columns.iter_mut().zip(&figures) {
             for (sums, value) in above.sums.iter_mut().zip(figure) {
@@ -181,13 +213,16 @@ impl Detector {
                     }
                     sums.records.add(value);
                     sums.since_subtotal.add(value);
+                    sums.since_repeat.add(value);
+                }
+                if is_repeat {
+                    sums.since_repeat = Sum::default();
                 }
             }
         }
 
         if let Some(verdict) = verdict {
             self.found.push((row.line, verdict));
-            self.ends_with_total = is_last && verdict == Verdict::Clear;
             return self.end_section();
         }
         self.record_count += 1;
@@ -204,6 +239,7 @@ impl Detector {
     pub(crate) fn end_section(&mut self) {
         for sums in self.columns.iter_mut().flat_map(|above| &mut above.sums) {
             sums.since_subtotal = Sum::default();
+            sums.since_repeat = Sum::default();
         }
     }
 
@@ -212,14 +248,10 @@ impl Detector {
         if let Some((line, figures)) = &self.first {
             let fit = |sums: &Sums, value| sums.after_first.fit(value, 2);
             if self.fits(figures, fit).min() > Some(Fit::Far) {
-                self.found.insert(0, (*line, Verdict::Doubtful));
+                self.found.push((*line, Verdict::Doubtful));
             }
         }
-        for (_, verdict) in &mut self.found {
-            if self.ends_with_total && *verdict == Verdict::Sum {
-                *verdict = Verdict::Clear;
-            }
-        }
+        self.found.sort_by_key(|(line, _)| *line);
         self.found
     }
 
@@ -243,13 +275,14 @@ impl Detector {
         let look = Look {
             stands_out: has_formula || cells.any(|(above, cell)| above.is_unusual(cell)),
             has_code: self.has_code(row, figures),
+            has_key: !keys.is_empty(),
             is_last,
         };
         let fits = self.fits(figures, |sums, value| sums.fit(value, look));
         let fit = match (look.stands_out, look.has_code) {
             (true, _) => fits.max()?,
             (false, false) => fits.min()?,
-            (false, true) => return None,
+            (false, true) => fits.min().filter(|fit| *fit == Fit::Exact)?,
         };
 
         let is_label = |cell: &str| !cell.is_empty() && !cell.contains(char::is_numeric);
@@ -257,10 +290,8 @@ impl Detector {
             .iter()
             .any(|(above, cell)| above.is_unusual(cell) && is_label(cell));
         match fit {
-            Fit::Exact if look.has_code => Some(Verdict::Doubtful),
-            Fit::Exact if look.stands_out || is_last => Some(Verdict::Clear),
-            Fit::Exact => Some(Verdict::Sum),
-            Fit::Near => Some(Verdict::Doubtful),
+            Fit::Exact if look.stands_out && !look.has_code => Some(Verdict::Clear),
+            Fit::Exact | Fit::Near => Some(Verdict::Doubtful),
             Fit::Far if has_formula || is_last && has_label_as_key => Some(Verdict::Doubtful),
             Fit::Far => None,
         }

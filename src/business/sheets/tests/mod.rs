@@ -150,6 +150,8 @@ fn a_file_gives_the_same_entries_however_it_was_saved() {
         CLEAN.replace('\n', "\r"),
         CLEAN.replace(' ', "\u{a0}"),
         CLEAN.replace('\n', ",,\n\n  \n,,,,\n"),
+        CLEAN.replace(',', ", ").replace(",  ", ", "),
+        CLEAN.replace("4\n", "4,\n").replace("1\n", "1,\n"),
         CLEAN.replace('ü', "u\u{308}"),
         CLEAN.replace("id,name,amount,due", " ID ,Name, \"Amount (GBP)\",PAY BY"),
         CLEAN
@@ -174,6 +176,7 @@ fn a_file_gives_the_same_entries_however_it_was_saved() {
     let legacy = encoding_rs::WINDOWS_1252.encode(CLEAN).0;
     assert_eq!(read(&legacy, "in=claims/ encoding=cp1252"), ENTRIES);
     assert_fails(&read(&legacy, "in=claims/"), "line 2*UTF-8*--encoding");
+    assert_fails(&read(CLEAN, "in=claims/ encoding=cp1252"), "is UTF-8, not");
 }
 
 #[test]
@@ -199,9 +202,14 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
         ),
         (
             "id,name\n1,\"Beta\n2,Bar \"Sole\" Ltd",
+            "line 2*after the next one",
+        ),
+        ("id;name\n1;a\n2;\"Best\" Ltd", "line 3*after the next one"),
+        ("id,amount,name\n1,35,b\n2,1,250.00,", "line 3*has 4 cells"),
+        (
+            "id;name;due\n1;\"Beta;\n2;Screen 27\";",
             "line 2*like rows*name=text",
         ),
-        ("id;name;due\n1;\"Beta;\n2;Screen 27\";", "line 2*like rows"),
         (&long, "line 2: the row is longer"),
         ("id,amount\n1,12,5", "line 2: \"5\" is in column 3"),
         ("id,name\n1", "line 2: the row has 1 of"),
@@ -275,6 +283,7 @@ fn without_a_rulebook_a_column_is_text_unless_it_could_be_something_else() {
 #[test]
 fn a_cell_can_have_several_lines_or_even_a_table() {
     for (cell, words) in [
+        ("1 High St, Bath\nSomerset, UK", ""),
         ("Main Street 5\nRome", ""),
         ("\nid;a;b\n2;3;4", ""),
         ("a\n2,b", "x:text"),

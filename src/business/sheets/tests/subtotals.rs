@@ -23,15 +23,21 @@ fn verdicts(file: &str, words: &str) -> String {
 fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped() {
     for (rows, want) in [
         ("Rent;900|Power;80|Total Energies;31|Water;7", "rrrr"),
-        ("Sales;1250|Rent;-80|Net Income;1170", "rrs"),
+        ("Sales;1250|Rent;-80|Net Income;1170", "rr?"),
         (
             "A;1250|B;80|Carried forward;1330|Brought forward;1330|C;400",
             "rr??r",
         ),
         ("A;1250,40|B;80,30|First floor;1331|C;400", "rr?r"),
-        ("A;1|B;2|East;3|C;4|D;1|West;5|Both;8", "rrsrrss"),
+        ("A;1|B;2|East;3|C;4|D;1|West;5|Both;8", "rr?rr??"),
         ("A;10|B;10|Wheel balance;20|C;90|Total;130", "rr?r?"),
         ("A;10|B;20|C;70|With VAT;119", "rrr?"),
+        ("Doors;100|Windows;70|With VAT;204", "rr?"),
+        ("A;100|Sub;100|B;70|C;15|Sub;85|Total;185", "r?rr??"),
+        ("A;100|Sub;100|B;70|Sub;70|Total;170", "r?r??"),
+        ("A;70|B;15|Sub;85|C;100|Sub;100", "rr?r?"),
+        ("A;60|B;60|C;60|D;7", "rrrr"),
+        ("A;1|B;2|;3|C;4|;4", "rrsrs"),
         ("Total;30|A;10|B;20", "?rr"),
         ("Deposit;500|Balance;500", "r?"),
     ] {
@@ -46,19 +52,23 @@ fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped
 }
 
 #[test]
-fn an_id_or_a_date_tells_a_record_from_a_subtotal() {
+fn an_id_tells_a_record_from_a_subtotal() {
     for (rows, want) in [
         ("1,a,50|2,b,50|3,,100", "rrr"),
         ("A-1,a,50|A-2,b,50|Total 2026,,100|A-3,c,1", "rrsr"),
         ("1,a,50|2,b,50|,,100|3,c,7|,,7", "rrsrs"),
+        ("Weber,Ulm,10|Stone,Bath,25|Lee,York,35", "rr?"),
+        ("b,x,60|c,y,60", "rr"),
         ("1,a,50|2,b,50|Total EUR,,7", "rr?"),
     ] {
         let file = format!("id,name,amount|{rows}");
         assert_eq!(verdicts(&file, "in=claims/ totals=skip"), want, "{rows}");
     }
 
-    let file = "day,text,amount|1.3.2026,a,5|2.3.2026,b,5|3.3.2026,c,10|,Balance,20";
+    let file = "day,text,amount|1.3.2026,a,5|2.3.2026,b,5|3.3.2026,c,11|,Balance,21";
     assert_eq!(verdicts(file, "in=bookings/ totals=skip"), "rrrs");
+    let dated = file.replace("|,", "|31.3.2026,");
+    assert_eq!(verdicts(&dated, "in=bookings/ totals=skip"), "rrr?");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::model::Origin;
 use crate::model::quotes::{self, CONTACT, FIRST_DEPOSIT, QUOTES, Quote};
 use crate::plan::{Company, Flag, Kind, Sheet, Step};
 
-const READING_OPTIONS: &str = "--lines items --rename price=rate --locale en-GB --totals skip";
+const READING_OPTIONS: &str = "--lines items --rename price=rate --locale en-GB";
 
 impl World {
     pub(super) async fn import_quote(&mut self, step: &Step) -> Result<Outcome> {
@@ -57,7 +57,14 @@ impl World {
             command += &format!(" --with {partner}");
         }
 
-        let mut line = format!("{command} {READING_OPTIONS}");
+        let sheet = step.arguments.sheet.unwrap_or(Sheet::Plain);
+        let skipping = match sheet {
+            _ if step.has(Flag::SavedLayout) => "--skip-like 7",
+            Sheet::Total => "--skip 7",
+            Sheet::Subtotals => "--skip-like 5 --skip 9",
+            _ => "--totals skip",
+        };
+        let mut line = format!("{command} {READING_OPTIONS} {skipping}");
         if step.has(Flag::SavedLayout) {
             fs::write("quote.csv", quotes::file(number + 1, Sheet::Total))?;
             let saving = format!("{line} --dry-run --save-layout quote.toml");
@@ -68,7 +75,6 @@ impl World {
             line = format!("{command} --layout quote.toml");
         }
 
-        let sheet = step.arguments.sheet.unwrap_or(Sheet::Plain);
         fs::write("quote.csv", quotes::file(number, sheet))?;
         let output = self.ledger.run_as(step.company, &line).await?;
         let (Some(partner), 0) = (step.arguments.with, output.code) else {
