@@ -251,7 +251,7 @@ async fn an_import_writes_what_its_preview_has_shown() {
     }
 
     let titled = erp.upload(preview, "Notes\n\nkey,text\nother,a\n").await;
-    let notes = json!(["the header is on line 3, so the text above it is skipped"]);
+    let notes = json!(["line 1 is skipped as a title: \"Notes\""]);
     assert_eq!(titled.unwrap()["notes"], notes);
 
     let foreign = erp.upload(preview, "key,text\npacks/1,a\n").await.unwrap();
