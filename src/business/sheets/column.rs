@@ -229,12 +229,10 @@ impl Column {
 
     fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
         let unit = unit_code(unit);
-        if let Some(declared) = self.declared_unit()
-            && !unit.is_empty()
+        let declared = self.declared_unit().filter(|_| !unit.is_empty());
+        if let Some(declared) = declared
+            && !amount::can_mean(unit, declared)
         {
-            if amount::can_mean(unit, declared) {
-                return Ok(());
-            }
             return Err(Problem::Mismatch {
                 column: self.name.clone(),
                 what: shown(cell),
@@ -243,7 +241,11 @@ impl Column {
         }
 
         let expected = self.layout.unit.as_deref().map(unit_code);
-        if expected == Some(unit) || unit.is_empty() && !self.layout.needs_unit {
+        let is_declared = |declared| expected.is_none_or(|unit| amount::can_mean(unit, declared));
+        if expected == Some(unit)
+            || declared.is_some_and(is_declared)
+            || unit.is_empty() && !self.layout.needs_unit
+        {
             return Ok(());
         }
         Err(Problem::OtherUnit {

@@ -62,7 +62,12 @@ impl World {
             _ if step.has(Flag::SavedLayout) => "--skip-like 7",
             Sheet::Total => "--skip 7",
             Sheet::Subtotals => "--skip-like 5 --skip 9",
-            _ => "--totals skip",
+            Sheet::Plain
+            | Sheet::TaxedTotal
+            | Sheet::UnnamedTotal
+            | Sheet::TotalFirst
+            | Sheet::AboveHeader
+            | Sheet::TwoPages => "--totals skip",
         };
         let mut line = format!("{command} {READING_OPTIONS} {skipping}");
         if step.has(Flag::SavedLayout) {
