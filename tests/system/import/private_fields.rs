@@ -181,7 +181,7 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
         ledger.fails(&line, 1, "would_publish: total is private");
     }
     for prefix in ["invoices", "bills/"] {
-        let line = format!("import invoices.csv --prefix {prefix}");
+        let line = format!("import invoices.csv --prefix {prefix} --types total=number");
         ledger.fails(&line, 1, "undeclared: line 2");
     }
 
