@@ -43,6 +43,11 @@ forgettable = true
 writers = ["alice", "bob"]
 readers = ["alice/desk", "bob"]
 
+[spaces.guests]
+owner = "alice/desk"
+writers = ["alice"]
+forgettable = true
+
 [spaces.bills]
 owner = "alice"
 writers = ["alice", "bob"]
@@ -88,7 +93,7 @@ book_value = { type = "decimal", places = 2, optional = true, readers = ["holder
 `;
 const SETTINGS = `
 listen = "127.0.0.1:0"
-two_people = ["notes", "parts"]
+two_people = ["guests", "notes", "parts"]
 two_people_for.stock = { field = "quantity", above = 1000 }
 groups.site = { write = ["orders"], hide = ["orders.amount"] }
 groups.readers = { read = ["orders"] }
@@ -170,12 +175,17 @@ test("an edit changes only what was typed, and a record can be deleted", async (
 
   await user.visit("space/notes?search=old", /No record matches/);
   await user.click("Open a deleted record");
+  await user.sees(/still obsolete.*only the owner alice can erase this, with .consortium forget/is);
+
+  await runAs("alice", "submit", "put", "guests/1", "Grace");
+  await runAs("alice", "submit", "del", "guests/1");
+  await user.visit("record/guests/1", /This record does not exist/);
   await user.click("Erase…");
   await user.click("Erase for good");
   await user.seesInDialog(/Nothing is erased yet.*Two people must approve/s);
   await user.picture("erase-second");
   await user.click("OK");
-  await user.sees(/still obsolete/);
+  await user.sees(/Grace/);
 });
 
 test("a filter refuses a number in the notation of another country", async () => {

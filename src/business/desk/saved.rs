@@ -2,8 +2,8 @@
 //!
 //! They are in the encrypted store, because a filter or a constant can quote a private value.
 //!
-//! A name is free text, so nothing in it says whether a word is an erasable value. Each item
-//! therefore notes which of its words the records have had, and is removed once one is gone.
+//! Nothing in a name or a search says whether it is an erasable value. Each item therefore notes
+//! which of its terms the records' erasable values have had, and is removed once one is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,6 @@ use crate::access::view::View;
 use crate::api;
 use crate::desk::Desk;
 use crate::erasure::has_erasable_values;
-use crate::listing::Selection;
 use crate::migrate::SavedItem;
 use crate::mirror::table::KeyRange;
 use crate::problem::{Code, Problem};
@@ -31,6 +30,8 @@ const ITEMS_MAX: usize = 50;
 const NAME_CHARS_MAX: usize = 80;
 /// Shorter words, such as "of" or "17", are in too many names by chance.
 const WORD_BYTES_MIN: usize = 3;
+/// Begins a term that can be any part of a value, whereas the others are whole words.
+const PART: char = '*';
 const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Every item of the store has a lifetime, and these must not expire.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
@@ -57,7 +58,7 @@ impl Kind {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) text: String,
-    /// Those of its free words that an erasable value has had too.
+    /// Those of its terms that an erasable value has had too.
     pub(crate) erasable_words: BTreeSet<String>,
 }
 
@@ -105,23 +106,23 @@ impl Desk {
 
         let book = self.mirror.book();
         let view = caller.view(kind.right(), &book, space)?;
-        let words = free_words(&name, &text, kind);
+        let terms = terms_of(&name, &text, kind, view.space());
         let item = Item {
             text,
-            erasable_words: self.erasable_among(&words, &view).await?,
+            erasable_words: self.erasable_among(&terms, &view).await?,
         };
         saved.change(|items| _ = items.insert(name, item)).await
     }
 
-    /// Returns those of `words` that occur in an erasable value which `view` shows.
+    /// Returns those of `terms` that occur in an erasable value which `view` shows.
     async fn erasable_among(
         &self,
-        words: &BTreeSet<String>,
+        terms: &BTreeSet<String>,
         view: &View<'_>,
     ) -> Result<BTreeSet<String>, Problem> {
         let space = view.space();
         let mut found = BTreeSet::new();
-        if words.is_empty() || !has_erasable_values(space) {
+        if terms.is_empty() || !has_erasable_values(space) {
             return Ok(found);
         }
 
@@ -135,11 +136,13 @@ impl Desk {
 
         let fields = Vec::from_iter(view.fields().filter(|field| is_personal(field, space)));
         let mut look_in = |text: &str| {
-            found.extend(
-                words_in(text)
-                    .into_iter()
-                    .filter(|word| words.contains(word)),
-            );
+            let words = words_in(text);
+            let text = folded(text);
+            let occurs = |term: &&String| match term.strip_prefix(PART) {
+                Some(part) => text.contains(part),
+                None => words.contains(*term),
+            };
+            found.extend(terms.iter().filter(occurs).cloned());
         };
         for row in sections.iter().flat_map(|section| &section.rows) {
             let row = view.of(row);
@@ -169,22 +172,18 @@ impl<'a> Saved<'a> {
     /// Removes the items that quote an erasable value which no record shows in `view`.
     pub(crate) async fn remove_unless_found(&self, view: &View<'_>) -> Result<(), Problem> {
         let items = self.stored()?;
-        let words_of = |name: &str, item: &Item| free_words(name, &item.text, self.kind);
-        let words = items.iter().flat_map(|(name, item)| words_of(name, item));
-        let found = self.desk.erasable_among(&words.collect(), view).await?;
+        let terms = |name: &str, item: &Item| terms_of(name, &item.text, self.kind, view.space());
+        let all = items.iter().flat_map(|(name, item)| terms(name, item));
+        let found = self.desk.erasable_among(&all.collect(), view).await?;
 
         for (name, item) in items {
-            let mut is_erased = !item.erasable_words.is_subset(&found);
-            for quote in quotes_in(&item.text, self.kind, view.space()) {
-                is_erased = is_erased || !self.is_found(quote, view).await?;
-            }
-            if is_erased {
+            if !item.erasable_words.is_subset(&found) {
                 self.remove(&name).await?;
                 continue;
             }
 
-            // A record can have got one of the words since the item was saved.
-            let erasable_words = &words_of(&name, &item) & &found;
+            // A record can have got one of the terms since the item was saved.
+            let erasable_words = &terms(&name, &item) & &found;
             if erasable_words != item.erasable_words {
                 let note = |items: &mut BTreeMap<String, Item>| {
                     if let Some(item) = items.get_mut(&name).filter(|now| now.text == item.text) {
@@ -195,21 +194,6 @@ impl<'a> Saved<'a> {
             }
         }
         Ok(())
-    }
-
-    async fn is_found(&self, mut quote: Selection, view: &View<'_>) -> Result<bool, Problem> {
-        let desk = self.desk;
-        let current = desk.current().await?;
-        desk.mirror
-            .await_spaces(current, &[&view.space().name])
-            .await;
-        if desk.finds_any(current, view, &quote)? {
-            return Ok(true);
-        }
-
-        // A person searches for labels, which only a list with a locale has.
-        quote.locale = "en".parse().ok();
-        desk.finds_any(current, view, &quote)
     }
 
     pub(crate) fn items(&self) -> Result<api::SavedItems, Problem> {
@@ -249,52 +233,57 @@ impl<'a> Saved<'a> {
     }
 }
 
-/// Returns the words of an item that [`quotes_in`] cannot interpret. A program can save any text as
-/// a view, while the page saves the options of a URL, which have neither spaces nor quotes.
-fn free_words(name: &str, text: &str, kind: Kind) -> BTreeSet<String> {
-    let mut words = words_in(name);
+/// Returns the terms of an item that may be erasable values of `space`.
+fn terms_of(name: &str, text: &str, kind: Kind, space: &Space) -> BTreeSet<String> {
+    let mut terms = words_in(name);
+    // A program can save any text as a view. The page's options have neither spaces nor quotes.
     if matches!(kind, Kind::Views) && text.contains([' ', '"']) {
-        words.append(&mut words_in(text));
+        terms.append(&mut words_in(text));
     }
-    words
+
+    for quote in quotes_in(text, kind, space) {
+        terms.append(&mut words_in(&quote));
+        if !quote.trim().is_empty() {
+            terms.insert(format!("{PART}{}", folded(quote.trim())));
+        }
+    }
+    terms
+}
+
+fn folded(text: &str) -> String {
+    text.to_lowercase().nfc().collect()
 }
 
 /// Returns the words of `text` in lower case, without those that are too short to name anybody.
 fn words_in(text: &str) -> BTreeSet<String> {
-    let folded = String::from_iter(text.to_lowercase().nfc());
+    let folded = folded(text);
     let words = folded.split(|letter: char| !letter.is_alphanumeric());
     let long = words.filter(|word| word.len() >= WORD_BYTES_MIN);
     long.map(str::to_owned).collect()
 }
 
-fn is_erasable(field: &Field, space: &Space) -> bool {
-    field.is_erasable || space.settings.is_forgettable
-}
-
 /// Returns whether an erasure can make the desk's copy the last one of a value of `field`. The
 /// rulebook itself names the choices and the companies.
 fn is_personal(field: &Field, space: &Space) -> bool {
-    is_erasable(field, space)
+    (field.is_erasable || space.settings.is_forgettable)
         && !matches!(
             field.kind,
             FieldKind::Choice(_) | FieldKind::Boolean | FieldKind::Member
         )
 }
 
-/// Returns a list for each value in a saved item that may be an erasable one of `space`.
-fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
-    let filtered = |filter: String| Selection {
-        filters: vec![filter],
-        ..Selection::default()
+/// Returns the searches, and the values of the filters or constants for erasable fields.
+fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<String> {
+    let is_personal = |name: &str| {
+        let field = space.field(name);
+        field.map_or(space.hides_keys, |field| is_personal(field, space))
     };
 
     let mut quotes = Vec::new();
     if matches!(kind, Kind::Layouts) {
-        // Other constants are written like cells, so no filter would find them.
-        let is_text = |field: &Field| is_erasable(field, space) && field.kind == FieldKind::Text;
         for (name, value) in Layout::parse(text).unwrap_or_default().constants {
-            if space.field(&name).is_some_and(is_text) {
-                quotes.push(filtered(format!("{name}:contains:{value}")));
+            if is_personal(&name) {
+                quotes.push(value);
             }
         }
         return quotes;
@@ -302,21 +291,13 @@ fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<Selection> {
 
     for (option, value) in form_urlencoded::parse(text.as_bytes()) {
         if option == "search" {
-            quotes.push(Selection {
-                search: value.into_owned(),
-                ..Selection::default()
-            });
+            quotes.push(value.into_owned());
         } else if option == "filter"
-            && let [name, operator, value] = Vec::from_iter(value.splitn(3, ':'))[..]
-            && space
-                .field(name)
-                .map_or(space.hides_keys, |field| is_personal(field, space))
+            && let [name, "eq" | "ne" | "contains" | "starts", value] =
+                Vec::from_iter(value.splitn(3, ':'))[..]
+            && is_personal(name)
         {
-            match operator {
-                "eq" | "ne" => quotes.push(filtered(format!("{name}:eq:{value}"))),
-                "contains" | "starts" => quotes.push(filtered(format!("{name}:contains:{value}"))),
-                _ => {}
-            }
+            quotes.push(value.to_owned());
         }
     }
     quotes

@@ -230,6 +230,9 @@ async fn an_erased_value_leaves_the_saved_views(world: &World, erp: &Caller) {
         ("f%20for%20Grace", "sort=host"),
         ("g%20with%20love", "sort=host"),
         ("h", r#"{"guest": "Ada Lovelace"}"#),
+        ("i", "search=lovel"),
+        ("j", "search=overdue"),
+        ("k", "filter=guest%3Aeq%3ANobody"),
     ] {
         save_view(erp, name, options).await;
     }
@@ -239,6 +242,6 @@ async fn an_erased_value_leaves_the_saved_views(world: &World, erp: &Caller) {
     let items = kept["items"].as_array().unwrap();
     assert_eq!(
         Vec::from_iter(items.iter().map(|item| &item["name"])),
-        ["c", "d", "f for Grace", "g with love"]
+        ["c", "d", "f for Grace", "g with love", "j", "k"]
     );
 }

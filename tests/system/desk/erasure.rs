@@ -13,8 +13,13 @@ pub(super) const SPACES: &str = "
     rules.held = 'onForget(key != \"calls/held\")'
 
     [spaces.passports]
-    owner = 'alice'
+    owner = 'alice/desk'
     fields.scan = { type = 'document', erasable = true }
+
+    [spaces.patients]
+    owner = 'alice/desk'
+    forgettable = true
+    fields.name = 'text'
 
     [spaces.tenants]
     owner = 'bob'
@@ -70,6 +75,7 @@ async fn a_party_learns_what_it_cannot_erase(world: &World, officer: &Caller) {
         put("calls", "2", 0, fields),
         put("calls", "empty", 0, json!({"host": "alice"})),
         put("tenants", "1", 0, json!({"name": "Grace"})),
+        put("people", "2", 0, json!({"name": "Grace"})),
     ];
     officer.write(&records).await.unwrap();
     let call = r#"submit put calls/bob {"host":"bob","guest":"Grace"} --as bob"#;
@@ -81,6 +87,8 @@ async fn a_party_learns_what_it_cannot_erase(world: &World, officer: &Caller) {
         ("calls", "empty", "not_found"),
         ("calls", "never", "not_found"),
         ("tenants", "1", "forbidden"),
+        // Its owner is the member, whose key the desk lacks.
+        ("people", "2", "forbidden"),
     ] {
         assert_eq!(problem(erase(officer, space, key, 1).await), code, "{key}");
     }
@@ -117,17 +125,20 @@ async fn the_owner_erases_the_documents_of_all_versions(officer: &Caller) {
 }
 
 async fn two_people_erase_a_whole_record(desk: &Desk<'_>, officer: &Caller) {
-    let person = put("people", "2", 0, json!({"name": "Grace"}));
+    let person = put("patients", "2", 0, json!({"name": "Grace"}));
     officer.write(&[person]).await.unwrap();
-    assert_eq!(problem(erase(officer, "people", "2", 1).await), "forbidden");
+    assert_eq!(
+        problem(erase(officer, "patients", "2", 1).await),
+        "forbidden"
+    );
 
     for (name, missing, state) in [("First", 1, "present"), ("Second", 0, "forgotten")] {
         let approver = desk.person(&format!("{name} --group approvers")).await;
         for _ in 0..2 {
-            let erased = erase(&approver, "people", "2", 1).await.unwrap();
+            let erased = erase(&approver, "patients", "2", 1).await.unwrap();
             assert_eq!(erased["approvals_missing"], missing);
         }
-        let versions = &history(officer, "people", "2").await["versions"];
+        let versions = &history(officer, "patients", "2").await["versions"];
         assert_eq!(versions[0]["state"], state);
     }
 }

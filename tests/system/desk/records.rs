@@ -276,7 +276,7 @@ async fn an_import_writes_what_its_preview_has_shown() {
 #[tokio::test]
 async fn an_erased_field_leaves_the_lists_and_the_feed() {
     let world = World::with_rulebook(&format!("{RULEBOOK}{}", erasure::SPACES));
-    let desk = world.desk("alice", "two_people = ['people']");
+    let desk = world.desk("alice", "two_people = ['patients']");
     let erp = desk.program("erp --write visits");
     let start = erp.get("/v1/changes").await.unwrap()["cursor"].take();
 

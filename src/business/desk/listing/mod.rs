@@ -182,18 +182,6 @@ impl Desk {
         })
     }
 
-    /// Returns whether a row is known to belong to `selection`.
-    pub(crate) fn finds_any(
-        &self,
-        current: Current,
-        view: &View<'_>,
-        selection: &Selection,
-    ) -> Result<bool, Problem> {
-        let source = self.current_source(current, &view.space().name)?;
-        let listed = select(source, view, selection);
-        Ok(listed.is_ok_and(|listed| listed.totals.known_count > 0))
-    }
-
     fn current_source(&self, current: Current, space: &str) -> Result<Source<'_>, Problem> {
         let copy = self.mirror.read_current(current, &[space])?;
         Ok(Source { copy, gap: None })

@@ -27,6 +27,8 @@ const PIECES_STAY: &str = "The members may keep a document whose key is now eras
     who has saved that key can read it.";
 const DOCUMENT_STAYS: &str = "A document is not erased, because other records may need it, or the \
     members do not store it.";
+const OWNER_ERASES: &str = "A document is not erased, because only the owner of the space can do \
+    that, with `consortium file erase KEY`.";
 const VALUE_STAYS: &str = "A value is not erased, because it was written before its field became \
     erasable.";
 
@@ -45,14 +47,27 @@ impl Desk {
             let message = "only somebody who may both write and approve here can erase";
             return Err(Code::Forbidden.because(message));
         }
-        if space.settings.is_forgettable && !self.owns(space) {
-            return Err(only_by(space.owner.accounts()));
+
+        let has_only_documents = space.declares_erasable_content()
+            && !space.fields.iter().any(|field| field.is_erasable);
+        if (space.settings.is_forgettable || has_only_documents) && !self.owns(space) {
+            let command = if space.settings.is_forgettable {
+                "forget"
+            } else {
+                "file erase"
+            };
+            return Err(Code::Forbidden.because(format!(
+                "only the owner {} can erase this, with `consortium {command} KEY`. This desk can \
+                 do so only if the rulebook names {} as the owner",
+                space.owner, self.signer
+            )));
         }
         Ok(())
     }
 
+    /// A client lacks the rights that its member has as an owner.
     fn owns(&self, space: &Space) -> bool {
-        space.owner.accounts().any(|name| name == self.company)
+        space.owner.to_string() == self.signer
     }
 
     pub(crate) async fn erase(
@@ -90,7 +105,9 @@ impl Desk {
             if erased.other_companies.is_empty() {
                 return Err(Code::NotFound.because("the record has nothing that can be erased"));
             }
-            return Err(only_by(erased.other_companies.iter().map(String::as_str)));
+            let companies = Vec::from_iter(erased.other_companies).join(" or ");
+            let message = format!("only {companies} can erase this, so ask them");
+            return Err(Code::Forbidden.because(message));
         }
 
         // The stored key is not a hidden name, so neither the store nor the log keeps one.
@@ -157,9 +174,7 @@ impl Desk {
                     continue;
                 }
                 if !self.owns(space) {
-                    erased
-                        .other_companies
-                        .extend(space.owner.accounts().map(str::to_owned));
+                    erased.notes.insert(OWNER_ERASES);
                 } else if document.was_uploaded_for(key) {
                     let pieces = erase::document(&self.entries, document);
                     pieces.await.map_err(explain)?;
@@ -170,9 +185,4 @@ impl Desk {
         }
         Ok(())
     }
-}
-
-fn only_by<'a>(companies: impl Iterator<Item = &'a str>) -> Problem {
-    let companies = Vec::from_iter(companies).join(" or ");
-    Code::Forbidden.because(format!("only {companies} can erase this, so ask them"))
 }
