@@ -210,6 +210,9 @@ fn close(members: &Members, folder: &Path, period: u64) {
             archive.display()
         );
         members.settle();
+        if period == 0 {
+            command(members, member, &format!("archive {}", archive.display()));
+        }
         closing = command(members, member, &line);
     }
     assert_eq!(closing["phase"], "closed", "{closing}");

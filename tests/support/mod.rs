@@ -15,6 +15,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use consortium::blocks::Genesis;
+use consortium_books::locations;
 use consortium_storage::write_sealed;
 use serde_json::Value;
 
@@ -132,6 +134,17 @@ impl Place {
     /// Founds a stopped scratch pad in the directory `ledger`, with the options `more`.
     pub(crate) fn found(&self, more: &[&str]) {
         self.done(&[&["dev", "--no-start", "--dir", "ledger"], more].concat());
+    }
+
+    /// Makes `archive` an archive of the member in `dir`, as its job would, but copies no blocks.
+    pub(crate) fn give_archive(&self, dir: &str, archive: &str) {
+        let dir = self.path(dir);
+        let genesis = fs::read_to_string(dir.join("genesis.json")).expect("a member");
+        let chain = Genesis::from_json(&genesis)
+            .expect("a genesis file")
+            .chain();
+        let archive = self.path(archive).display().to_string();
+        locations::remember(&dir, &chain, &archive).expect("written");
     }
 
     /// Makes the member in `dir` serve plain HTTP without a credential. It must never have started.

@@ -64,6 +64,12 @@ fn each_member_makes_its_own_copy_and_serves_it() {
     run(0, "submit put i/26/1 paid");
     level();
 
+    let close = at(0, "space close i/26/ --archive zreo");
+    ends(place, &close, 1, "foreign_book: it has none");
+    for (member, archive) in ["zero", "one", "two", "three"].into_iter().enumerate() {
+        place.give_archive(&format!("ledger/member-{member}"), archive);
+    }
+
     ends(
         place,
         &at(0, "space close other/ --archive zero"),
@@ -94,12 +100,15 @@ fn each_member_makes_its_own_copy_and_serves_it() {
     assert!(!warnings(place, 0).contains("closed prefix"));
 
     // A book goes neither to another member's archive nor to a mistyped one.
+    place.give_archive("ledger/member-1", "zero");
     ends(
         place,
         &at(1, "space close i/26/ --archive zero"),
         1,
         "foreign_book: has the copy of member-0",
     );
+    fs::remove_file(place.path("ledger/member-1/books.json")).expect("a list");
+    place.give_archive("ledger/member-1", "one");
     ends(
         place,
         &at(0, "space close i/26/ --archive zreo"),

@@ -172,6 +172,7 @@ fn the_sum_of_all_balances_outlasts_concurrent_transfers_kills_a_closing_and_a_r
         assert_eq!(listed.contains(r#"{"total":"#), has_totals, "{listed}");
     }
 
+    bank.done("archive backup --dir ledger/bank");
     let closing = bank.done(&format!(
         "space close transfers/2026/ --archive backup -o json {at_bank}"
     ));

@@ -527,6 +527,7 @@ fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
     let done = |line: &str| place.done(&words(&at_member(line)));
     done("space create people/ --forgettable --writers everybody");
     done("submit put people/1 Ada");
+    place.give_archive("ledger/member-0", "books");
     done("space close people/ --archive books");
 
     let sequence = || place.json(&words(&at_member("space show")))["sequence"].clone();

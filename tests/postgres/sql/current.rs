@@ -133,7 +133,7 @@ fn a_sum_is_refused_if_its_table_lacks_a_closed_record_or_a_rejected_value() {
     for (key, cents) in [("2026/1", 700), ("2027/1", 40)] {
         rig.cli(&format!(r#"submit put invoices/{key} {{"cents":{cents}}}"#));
     }
-    rig.cli("space close invoices/2026/ --archive books");
+    rig.close("invoices/2026/");
     rig.forget_archives();
     rig.local("SELECT consortium.catch_up()");
 

@@ -68,7 +68,7 @@ fn a_history_that_is_added_later_or_misses_events_gets_all_retained_versions() {
     rig.cli("space create u/ --writers bob --keep-versions 2");
     rig.submit_all(&["put t/a 1", "put t/a 2", "put t/gone 1", "del t/gone"]);
     rig.submit_all(&["put u/a 1", "put u/a 2", "put u/a 3", "put t/closed/a 1"]);
-    rig.cli("space close t/closed/ --archive books");
+    rig.close("t/closed/");
     rig.forget_archives();
     rig.apply(&["--spaces=t/"]);
     rig.shows("SELECT key, value FROM ledger.t", "t/a|2");

@@ -21,6 +21,8 @@ mod writing;
 
 use std::fs;
 
+use consortium::blocks::Genesis;
+use consortium_books::locations;
 use serde_json::Value;
 
 use super::postgres::run;
@@ -63,6 +65,17 @@ fn with_rulebook(rulebook: &str) -> Option<Rig> {
 }
 
 impl Rig {
+    /// Closes `prefix` into an archive of bob's that has no blocks.
+    fn close(&self, prefix: &str) {
+        let genesis = fs::read_to_string(self.path("bob/genesis.json")).expect("a member");
+        let chain = Genesis::from_json(&genesis)
+            .expect("a genesis file")
+            .chain();
+        let archive = self.path("books").display().to_string();
+        locations::remember(&self.path("bob"), &chain, &archive).expect("written");
+        self.cli(&format!("space close {prefix} --archive books"));
+    }
+
     /// Makes the members forget where their closed books are, so that they no longer serve them.
     fn forget_archives(&self) {
         for member in crate::tables::MEMBERS {

@@ -129,7 +129,7 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
     rig.shows(&keys("history"), "t/a/1,t/b/1,t/c/1,u/1,u/2");
 
     for closed in ["t/a/", "t/c/"] {
-        rig.cli(&format!("space close {closed} --archive books"));
+        rig.close(closed);
     }
     rig.forget_archives();
     rig.cli("space remove u/ --vote");

@@ -103,6 +103,7 @@ async fn a_total_is_checked_from_closed_books() {
     ] {
         run(world, &bill(order, year, 30));
     }
+    world.place.give_archive("ledger/alice", "books");
     for prefix in ["bills/A/2026/", "bills/B/"] {
         run(world, &format!("space close {prefix} --archive books"));
     }

@@ -40,6 +40,7 @@ fn closings_and_requests_of_joint_owners_wait_until_their_command_is_run() {
     done("submit put packs/2025/1 sent --as alice");
     done("submit put packs/2026/1 sent --as bob");
     let close = |prefix: &str, name: &str| {
+        place.give_archive(&format!("ledger/{name}"), &format!("{name}-archive"));
         let line = format!("space close {prefix} --archive {name}-archive --dir ledger/{name}");
         place.done(&words(&line));
     };
