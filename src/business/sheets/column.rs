@@ -9,7 +9,7 @@ use serde_with::{DeserializeFromStr, SerializeDisplay};
 
 use crate::amount::{self, Amount, unit_code};
 use crate::declared::column_kind;
-use crate::error::{Problem, shown};
+use crate::error::{Doubt, Problem, shown};
 use crate::layout::ColumnLayout;
 use crate::notation::Notation;
 use crate::number;
@@ -191,9 +191,7 @@ impl Column {
             !is_confirmed_number && number::is_rounded(&cell)
         };
         if is_rounded {
-            let cell = cell.into_owned();
-            let column = column();
-            return Err(Problem::Rounded { column, cell });
+            return Err(Doubt::Rounded.about(&self.name, &cell));
         }
 
         let label = row.labels.get(&self.index);
@@ -248,10 +246,6 @@ impl Column {
         {
             return Ok(());
         }
-        Err(Problem::OtherUnit {
-            column: self.name.clone(),
-            cell: cell.into(),
-            unit: unit.into(),
-        })
+        Err(Doubt::OtherUnit(unit.into()).about(&self.name, cell))
     }
 }

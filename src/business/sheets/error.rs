@@ -2,12 +2,14 @@
 
 use std::{fmt, io};
 
+use rust_xlsxwriter::utility::column_number_to_name;
+
 use crate::Kind;
-use crate::row::column_name;
 use crate::workbook::Fault;
 
 /// A message abbreviates longer cells.
 const SHOWN_CHARS_MAX: usize = 60;
+const CORRECT_ROW: &str = "correct, remove or skip the row";
 /// Saving alone is not enough, because LibreOffice keeps the results that the file has.
 const RECALCULATE: &str = "open the workbook, recalculate all formulas (Ctrl+Alt+F9 in \
                            Excel, Ctrl+Shift+F9 in LibreOffice), and save it";
@@ -35,8 +37,12 @@ pub enum Problem {
     Workbook(Fault),
     #[error("this is a text file, which has no sheets")]
     NoWorkbook,
-    #[error("the column {} has the error {}", shown(column), shown(cell))]
-    FailedFormula { column: String, cell: String },
+    #[error("{}", doubt.describe(column, cell))]
+    Cell {
+        column: String,
+        cell: String,
+        doubt: Doubt,
+    },
     #[error("the formula in the column {} has not been calculated", shown(column))]
     Uncalculated { column: String },
     #[error(
@@ -107,51 +113,7 @@ pub enum Problem {
         shown(cell)
     )]
     UnknownTypes { cell: String, types: String },
-    #[error(
-        "{} has no offset, and the rulebook's time zone is not UTC",
-        shown(cell)
-    )]
-    LocalTime { column: String, cell: String },
-    #[error(
-        "the key {} in the column {} is a whole number with a fraction",
-        shown(cell),
-        shown(column)
-    )]
-    FloatKey { column: String, cell: String },
-    #[error(
-        "{} in the column {} has another currency, unit or label than its layout",
-        shown(cell),
-        shown(column)
-    )]
-    OtherUnit {
-        column: String,
-        cell: String,
-        unit: String,
-    },
-    #[error("{} in the column {} can {readings}", shown(cell), shown(column))]
-    Ambiguous {
-        column: String,
-        cell: String,
-        readings: &'static str,
-    },
-    #[error("{} in the column {} is not {expected}", shown(cell), shown(column))]
-    WrongType {
-        column: String,
-        cell: String,
-        expected: &'static str,
-    },
-    #[error("{} in the column {} is not {expected}", shown(cell), shown(column))]
-    ExportedNumber {
-        column: String,
-        cell: String,
-        expected: &'static str,
-    },
-    #[error(
-        "{} in the column {} was rounded by a spreadsheet",
-        shown(cell),
-        shown(column)
-    )]
-    Rounded { column: String, cell: String },
+
     #[error("invalid JSON: {reason}")]
     Json { reason: String },
     #[error("the export does not contain the whole value of this row")]
@@ -181,6 +143,63 @@ pub enum Problem {
     OutsidePrefix { prefix: String },
 }
 
+/// Why the text of a cell gives no value.
+#[derive(Debug)]
+pub enum Doubt {
+    /// It is not what this describes.
+    Not(&'static str),
+    /// The same for a number in an export, which has no groups of thousands.
+    ExportedNumber(&'static str),
+    /// It can be read in the ways that this describes.
+    Could(&'static str),
+    /// It does not meet this demand of the rulebook.
+    Needs(String),
+    /// It is a time in an unknown zone.
+    NoOffset,
+    /// It has this unit, and its layout has another.
+    OtherUnit(String),
+    /// A spreadsheet has dropped some of its digits.
+    Rounded,
+    /// It is a key such as `101.0`.
+    FloatKey,
+    /// It is the error of a formula.
+    FailedFormula,
+}
+
+impl Doubt {
+    pub(crate) fn about(self, column: &str, cell: &str) -> Problem {
+        Problem::Cell {
+            column: column.into(),
+            cell: cell.into(),
+            doubt: self,
+        }
+    }
+
+    fn describe(&self, column: &str, cell: &str) -> String {
+        let cell = shown(cell);
+        let heading = shown(column);
+        let place = format!("{cell} in the column {heading}");
+        match self {
+            Self::Not(expected) | Self::ExportedNumber(expected) => {
+                format!("{place} is not {expected}")
+            }
+            Self::Could(readings) => format!("{place} can {readings}"),
+            Self::Needs(demand) => {
+                format!("{place} does not fit the rulebook: {column} must {demand}")
+            }
+            Self::NoOffset => {
+                format!("{cell} has no offset, and the rulebook's time zone is not UTC")
+            }
+            Self::OtherUnit(_) => {
+                format!("{place} has another currency, unit or label than its layout")
+            }
+            Self::Rounded => format!("{place} was rounded by a spreadsheet"),
+            Self::FloatKey => format!("the key {place} is a whole number with a fraction"),
+            Self::FailedFormula => format!("the column {heading} has the error {cell}"),
+        }
+    }
+}
+
 impl Problem {
     /// Returns the problem that a row as a whole is not what the rulebook has `expected`.
     pub fn wrong_row(expected: String) -> Self {
@@ -193,17 +212,12 @@ impl Problem {
 
     /// Returns the name of the column, if one cell is at fault.
     pub(crate) fn column(&self) -> Option<&str> {
-        let (Self::FailedFormula { column, .. }
+        let (Self::Cell { column, .. }
         | Self::Uncalculated { column }
         | Self::DoubtfulZero { column }
         | Self::MergedNumber { column }
         | Self::NoKey { column }
         | Self::Control { column }
-        | Self::OtherUnit { column, .. }
-        | Self::Ambiguous { column, .. }
-        | Self::WrongType { column, .. }
-        | Self::LocalTime { column, .. }
-        | Self::Rounded { column, .. }
         | Self::Mismatch { column, .. }) = self
         else {
             return None;
@@ -306,48 +320,52 @@ impl Problem {
                 column,
                 Kind::Text,
             ),
-            Self::FloatKey { column, .. } => confirm(
-                "remove the fraction. If it belongs to the key",
-                column,
-                Kind::Text,
-            ),
             Self::DoubtfulZero { column } => confirm(
                 &format!("{RECALCULATE}. If 0 is right"),
                 column,
                 Kind::Number,
             ),
             Self::Uncalculated { .. } => RECALCULATE.into(),
-            Self::FailedFormula { column, .. } => either(
-                &format!("correct the cell, or add --omit {}", shown(column)),
-                "correct the cell",
-            ),
+            Self::Cell { column, doubt, .. } => match doubt {
+                Doubt::FloatKey => confirm(
+                    "remove the fraction. If it belongs to the key",
+                    column,
+                    Kind::Text,
+                ),
+                Doubt::FailedFormula => either(
+                    &format!("correct the cell, or add --omit {}", shown(column)),
+                    "correct the cell",
+                ),
+                Doubt::OtherUnit(unit) => {
+                    format!(
+                        "correct the cell, or state the unit {} in the layout",
+                        shown(unit)
+                    )
+                }
+                Doubt::Could(_) => either(
+                    "say how the file is written, such as --locale en-US or --locale de-DE",
+                    "say how the file writes numbers and dates",
+                ),
+                Doubt::Not(_) => either(
+                    "correct the cell or --locale, or leave out the row with --skip LINE",
+                    "correct the cell, or say how the file writes numbers and dates",
+                ),
+                Doubt::ExportedNumber(_) => either(
+                    "write it without a separator of thousands, or give the --locale of the export. If \
+                     it is meant as text, put an apostrophe before it",
+                    "correct the cell, or say how the file writes numbers and dates",
+                ),
+                Doubt::Rounded => {
+                    "format the column as text in the spreadsheet, and enter its digits again"
+                        .into()
+                }
+                Doubt::NoOffset => either(
+                    "name the zone of the file's times, such as --utc-offset Europe/London",
+                    "add an offset such as +01:00 to each time",
+                ),
+                Doubt::Needs(_) => CORRECT_ROW.into(),
+            },
             Self::MergedNumber { .. } => "unmerge the cells".into(),
-            Self::OtherUnit { unit, .. } => {
-                format!(
-                    "correct the cell, or state the unit {} in the layout",
-                    shown(unit)
-                )
-            }
-            Self::Ambiguous { .. } => either(
-                "say how the file is written, such as --locale en-US or --locale de-DE",
-                "say how the file writes numbers and dates",
-            ),
-            Self::WrongType { .. } => either(
-                "correct the cell or --locale, or leave out the row with --skip LINE",
-                "correct the cell, or say how the file writes numbers and dates",
-            ),
-            Self::ExportedNumber { .. } => either(
-                "write it without a separator of thousands, or give the --locale of the export. If \
-                 it is meant as text, put an apostrophe before it",
-                "correct the cell, or say how the file writes numbers and dates",
-            ),
-            Self::Rounded { .. } => {
-                "format the column as text in the spreadsheet, and enter its digits again".into()
-            }
-            Self::LocalTime { .. } => either(
-                "name the zone of the file's times, such as --utc-offset Europe/London",
-                "add an offset such as +01:00 to each time",
-            ),
             Self::Incomplete => either(
                 "remove the row, or export it again with --fields as a reader of its space",
                 "remove the row",
@@ -366,7 +384,7 @@ impl Problem {
             | Self::NoKey { .. }
             | Self::Control { .. }
             | Self::Json { .. }
-            | Self::TwoValues => "correct, remove or skip the row".into(),
+            | Self::TwoValues => CORRECT_ROW.into(),
         }
     }
 
@@ -387,7 +405,11 @@ impl Error {
 
     /// Returns the name of the cell that is at fault, such as `E7`.
     pub fn cell(&self) -> Option<String> {
-        Some(format!("{}{}", column_name(self.column?), self.line?))
+        Some(format!(
+            "{}{}",
+            column_number_to_name(self.column? as u16),
+            self.line?
+        ))
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::{Read, Seek};
 use crate::column::{Column, Kind};
 use crate::columns::Columns;
 use crate::delimited::swallows_rows;
-use crate::error::{Error, Problem};
+use crate::error::{Doubt, Error, Problem};
 use crate::evidence::Evidence;
 use crate::header::Header;
 use crate::layout::invalid;
@@ -125,9 +125,9 @@ impl Findings {
         for (column, evidence) in columns.all.iter().zip(&self.evidence) {
             let is_text = column.kind == Kind::Text && !column.is_confirmed;
             if column.is_key && is_text && evidence.has_float_ids() {
-                let column = column.name.clone();
-                let cell = evidence.example.clone();
-                return Err(Problem::FloatKey { column, cell }.into());
+                return Err(Doubt::FloatKey
+                    .about(&column.name, &evidence.example)
+                    .into());
             }
             if is_open(column)
                 && let Some(kind) = evidence.other_kind()

@@ -57,7 +57,7 @@ pub use self::cells::Writer;
 pub use self::column::Kind;
 pub use self::conventions::Conventions;
 pub use self::declared::means;
-pub use self::error::{Error, Problem};
+pub use self::error::{Doubt, Error, Problem};
 pub use self::exact::{Json, is_numeric};
 pub use self::export::{
     Edit, Fields, HEADINGS, ListCell, ListColumn, ListWriter, RECORD_HEADINGS, WorkbookError,

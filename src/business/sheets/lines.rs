@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use serde_json::value::RawValue;
 
 use crate::column::Kind;
-use crate::error::{Error, Problem};
+use crate::error::{Doubt, Error, Problem};
 use crate::json::{self, Object};
 use crate::number;
 use crate::options::Options;
@@ -140,9 +140,7 @@ fn name(object: &Object<'_>, options: &Options) -> Result<Vec<u8>, Problem> {
         let part = match stated {
             Some((_, Kind::Integer)) => number::without_zero_fraction(field).unwrap_or(field),
             None if number::is_float_id(field) => {
-                let column = column.to_owned();
-                let cell = field.to_owned();
-                return Err(Problem::FloatKey { column, cell });
+                return Err(Doubt::FloatKey.about(column, field));
             }
             Some(_) | None => field,
         };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
-use crate::error::{Error, Problem};
+use crate::error::{Doubt, Error, Problem};
 
 /// What the file says about a cell besides its text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,9 +136,7 @@ impl Row {
     pub(crate) fn check_formula(&self, index: usize, column: &str) -> Result<(), Problem> {
         let origin = self.origin(index);
         if origin == Origin::Failed {
-            let column = column.to_owned();
-            let cell = self.cell(index).to_owned();
-            return Err(Problem::FailedFormula { column, cell });
+            return Err(Doubt::FailedFormula.about(column, self.cell(index)));
         }
         if origin == Origin::Uncalculated {
             let column = column.to_owned();
@@ -173,13 +171,4 @@ pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
 pub(crate) fn field_name(heading: &str) -> String {
     let words = tidy(heading).to_lowercase();
     Vec::from_iter(words.split_whitespace()).join(" ")
-}
-
-/// Returns the letters by which a spreadsheet names a column, such as `AA` for 26.
-pub(crate) fn column_name(column: usize) -> String {
-    let letter = char::from(b'A' + (column % 26) as u8);
-    match (column / 26).checked_sub(1) {
-        Some(before) => format!("{}{letter}", column_name(before)),
-        None => letter.to_string(),
-    }
 }

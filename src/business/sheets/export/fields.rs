@@ -13,7 +13,7 @@ use consortium_rulebook::Field;
 use crate::cells::{JSON, TRUNCATED, Writer, recover, unmarked};
 use crate::column::Kind;
 use crate::declared::{self, column_kind};
-use crate::error::{Error, Problem};
+use crate::error::{Doubt, Error, Problem};
 use crate::header::{HEADING_BYTES_MAX, Header};
 use crate::json::{self, Object};
 use crate::notation::Notation;
@@ -344,7 +344,7 @@ impl Listing {
     fn push_field(&self, name: &str, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
         let bytes = recover(cell, self.separator);
         let text = String::from_utf8_lossy(&bytes);
-        let column = || format!("{FIELD}{name}");
+        let column = format!("{FIELD}{name}");
         let is_marked = cell.starts_with('\'');
 
         if !is_marked && let Some(field) = text.strip_prefix(JSON) {
@@ -352,18 +352,13 @@ impl Listing {
         } else if let Some(word) = boolean(cell) {
             out.extend_from_slice(word.as_bytes());
         } else if number::is_rounded(cell) {
-            let column = column();
-            let cell = cell.to_owned();
-            return Err(Problem::Rounded { column, cell });
+            return Err(Doubt::Rounded.about(&column, cell));
         } else if number::is_numeric(cell) && !number::is_code(cell.trim()) {
             // Exports have no grouping, so `1.234` may come from a locale with the other sign.
             let number = number::parse(cell.trim(), self.decimal);
             let number = number.filter(|number| !number.is_grouped_whole);
-            let number = number.ok_or_else(|| Problem::ExportedNumber {
-                column: column(),
-                cell: cell.to_owned(),
-                expected: number::example(self.decimal),
-            })?;
+            let doubt = Doubt::ExportedNumber(number::example(self.decimal));
+            let number = number.ok_or_else(|| doubt.about(&column, cell))?;
             out.extend_from_slice(number.json.as_bytes());
         } else {
             json::push_string(&text, out);
@@ -379,9 +374,7 @@ fn check_cell(row: &Row, index: usize, column: &str) -> Result<(), Problem> {
         return Err(Problem::MergedNumber { column });
     }
     if row.origin(index) == Origin::LongNumber {
-        let column = column.to_owned();
-        let cell = row.cell(index).to_owned();
-        return Err(Problem::Rounded { column, cell });
+        return Err(Doubt::Rounded.about(column, row.cell(index)));
     }
     row.check_formula(index, column)
 }

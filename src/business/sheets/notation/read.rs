@@ -8,20 +8,9 @@ use crate::amount::{Amount, can_mean, unit_code};
 use crate::column::Kind;
 use crate::conventions::visible;
 use crate::date::{self, Date, Order};
-use crate::error::{Problem, shown};
+use crate::error::{Doubt, Problem};
 use crate::time::{Time, offset_text, parse_offset};
 use crate::{json, number, words};
-
-/// Why a text gives no value.
-pub(super) enum Doubt {
-    /// It is not what this describes.
-    Not(&'static str),
-    /// It can be read in the ways that this describes.
-    Could(&'static str),
-    /// It does not meet this demand.
-    Needs(String),
-    NoOffset,
-}
 
 impl Notation {
     /// Returns the JSON for a `cell` that is not empty. `is_number` says that a workbook stores it
@@ -35,28 +24,7 @@ impl Notation {
         is_number: bool,
     ) -> Result<String, Problem> {
         let value = self.value(kind, field, cell, is_number);
-        value.map_err(|doubt| {
-            let column = column.to_owned();
-            let cell = cell.to_owned();
-            match doubt {
-                Doubt::Not(expected) => Problem::WrongType {
-                    column,
-                    cell,
-                    expected,
-                },
-                Doubt::Could(readings) => Problem::Ambiguous {
-                    column,
-                    cell,
-                    readings,
-                },
-                Doubt::Needs(demand) => Problem::Mismatch {
-                    what: format!("{} in the column {}", shown(&cell), shown(&column)),
-                    expected: format!("{column} must {demand}"),
-                    column,
-                },
-                Doubt::NoOffset => Problem::LocalTime { column, cell },
-            }
-        })
+        value.map_err(|doubt| doubt.about(column, cell))
     }
 
     fn value(
