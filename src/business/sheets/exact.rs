@@ -9,19 +9,24 @@ use std::fmt;
 
 use consortium_rulebook::{Field, Form, Kind};
 use consortium_util::json::{self, Reader, Token, VALUE_DEPTH_MAX};
+use serde::{Serialize, Serializer, ser};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+use serde_with::serde_as;
 
 /// A JSON value. The fields of an object keep their order.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[serde_as]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
 #[expect(missing_docs, reason = "these are the types of JSON")]
 pub enum Json {
     #[default]
     Null,
     Bool(bool),
-    Number(Box<str>),
+    Number(#[serde(serialize_with = "write_digits")] Box<str>),
     String(Box<str>),
     Array(Vec<Json>),
-    Object(Vec<(Box<str>, Json)>),
+    Object(#[serde_as(as = "serde_with::Map<_, _>")] Vec<(Box<str>, Json)>),
 }
 
 impl Json {
@@ -200,46 +205,13 @@ impl Json {
 /// Writes the form that the ledger has.
 impl fmt::Display for Json {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let comma = |index| if index == 0 { "" } else { "," };
-        match self {
-            Self::Null => f.write_str("null"),
-            Self::Bool(value) => write!(f, "{value}"),
-            Self::Number(digits) => f.write_str(digits),
-            Self::String(text) => write_string(text, f),
-            Self::Array(items) => {
-                f.write_str("[")?;
-                for (index, item) in items.iter().enumerate() {
-                    f.write_str(comma(index))?;
-                    item.fmt(f)?;
-                }
-                f.write_str("]")
-            }
-            Self::Object(fields) => {
-                f.write_str("{")?;
-                for (index, (name, value)) in fields.iter().enumerate() {
-                    f.write_str(comma(index))?;
-                    write_string(name, f)?;
-                    f.write_str(":")?;
-                    value.fmt(f)?;
-                }
-                f.write_str("}")
-            }
-        }
+        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
     }
 }
 
-/// Writes `text` as `serde_json` does, without a copy unless it needs escapes.
-fn write_string(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    if text
-        .bytes()
-        .any(|byte| matches!(byte, ..b' ' | b'"' | b'\\'))
-    {
-        return write!(f, "{}", Value::from(text));
-    }
-
-    f.write_str("\"")?;
-    f.write_str(text)?;
-    f.write_str("\"")
+fn write_digits<S: Serializer>(digits: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    let number: &RawValue = serde_json::from_str(digits).map_err(ser::Error::custom)?;
+    number.serialize(serializer)
 }
 
 /// Returns whether the values of `field` are numbers.
