@@ -4,7 +4,7 @@ use std::io::Cursor;
 use std::sync::LazyLock;
 
 use consortium_rulebook::Rulebook;
-use consortium_sheets::{Layout, Options, Reader, comparable};
+use consortium_sheets::{Layout, Options, Preview, Reader, comparable};
 
 use crate::budget::{Budget, Cost};
 use crate::{Run, Target};
@@ -52,7 +52,7 @@ fn body(input: &[u8]) -> Run {
         layout,
         ..Options::default()
     };
-    let reader = Reader::open(Cursor::new(TABLE), options);
+    let reader = Preview::of(Cursor::new(TABLE), options).and_then(Reader::new);
     let entries = Vec::from_iter(reader.into_iter().flatten().flatten());
     for entry in &entries {
         assert!(

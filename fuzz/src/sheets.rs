@@ -3,7 +3,7 @@
 use std::io::Cursor;
 
 use consortium_sheets::{
-    Fields, HEADINGS, Kind, Layout, Locale, Options, Reader, Writer, is_same_value,
+    Fields, HEADINGS, Kind, Layout, Locale, Options, Preview, Reader, Writer, is_same_value,
 };
 
 use crate::budget::{Budget, Cost};
@@ -43,7 +43,7 @@ fn options() -> Options {
 fn body(input: &[u8]) -> Run {
     check_export(input);
     let is_cell = check_stated_types(input);
-    let Ok(reader) = Reader::open(Cursor::new(input), options()) else {
+    let Ok(reader) = Preview::of(Cursor::new(input), options()).and_then(Reader::new) else {
         return Run::accepted_if(is_cell);
     };
     let mut last_line = 0;
@@ -67,7 +67,8 @@ fn check_stated_types(input: &[u8]) -> bool {
             layout: Layout::parse("locale = 'de-DE'").expect("a valid layout"),
             ..options()
         };
-        let entries = Reader::open(Cursor::new(&file), options)
+        let entries = Preview::of(Cursor::new(&file), options)
+            .and_then(Reader::new)
             .into_iter()
             .flatten();
         for entry in entries.flatten() {
@@ -96,7 +97,7 @@ fn check_export(value: &[u8]) {
     }
     fields.write(value, &mut writer);
     writer.end_row();
-    let reader = Reader::open(Cursor::new(writer.take()), options());
+    let reader = Preview::of(Cursor::new(writer.take()), options()).and_then(Reader::new);
     match reader.expect("an export must be readable").next() {
         Some(Ok(entry)) => assert!(is_same_value(&entry.value, value), "{entry:?}"),
         Some(Err(error)) => {

@@ -7,7 +7,7 @@
 
 use std::io::{Cursor, Write};
 
-use consortium_sheets::{Options, Reader};
+use consortium_sheets::{Options, Preview, Reader};
 use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipWriter};
 
@@ -43,7 +43,7 @@ fn body(input: &[u8]) -> Run {
         key_column: "key".into(),
         ..Options::default()
     };
-    let Ok(reader) = Reader::open(Cursor::new(file), options) else {
+    let Ok(reader) = Preview::of(Cursor::new(file), options).and_then(Reader::new) else {
         return Run::accepted_if(false);
     };
 

@@ -36,31 +36,27 @@ pub enum Kind {
     Json,
 }
 
-const KINDS: [(Kind, &str); 6] = [
-    (Kind::Text, "text"),
-    (Kind::Number, "number"),
-    (Kind::Integer, "integer"),
-    (Kind::Date, "date"),
-    (Kind::Boolean, "boolean"),
-    (Kind::Json, "json"),
-];
-
 impl FromStr for Kind {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let found = KINDS
-            .iter()
-            .find(|(_, name)| name.eq_ignore_ascii_case(text));
-        let kind = found.map(|(kind, _)| *kind);
+        let mut all = [
+            Self::Text,
+            Self::Number,
+            Self::Integer,
+            Self::Date,
+            Self::Boolean,
+            Self::Json,
+        ]
+        .into_iter();
+        let kind = all.find(|kind| kind.to_string().eq_ignore_ascii_case(text));
         kind.ok_or("a type is text, number, integer, date, boolean or json")
     }
 }
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = KINDS.iter().find(|(kind, _)| kind == self);
-        f.write_str(found.expect("every type has a name").1)
+        f.write_str(&format!("{self:?}").to_lowercase())
     }
 }
 
@@ -80,20 +76,6 @@ pub(crate) struct Column {
     pub(crate) layout: ColumnLayout,
     pub(crate) field: Option<Field>,
     notation: Notation,
-}
-
-/// Returns the JSON for the cell at `index` as a value of `field`, unless the cell is empty.
-pub(crate) fn read_field(
-    row: &Row,
-    index: usize,
-    field: &Field,
-    notation: &Notation,
-) -> Result<Option<String>, Problem> {
-    let layout = ColumnLayout {
-        field: Some(field.name.clone()),
-        ..ColumnLayout::default()
-    };
-    Column::with_notation(index, layout, Some(field), notation.clone()).read(row)
 }
 
 impl Column {
@@ -116,7 +98,7 @@ impl Column {
         Self::with_notation(index, layout, field, notation)
     }
 
-    fn with_notation(
+    pub(crate) fn with_notation(
         index: usize,
         layout: ColumnLayout,
         field: Option<&Field>,

@@ -59,7 +59,7 @@ impl Columns {
     /// Fails unless the layout gives a key and each required field, and no field twice.
     pub(crate) fn check(&self, header: &Header, options: &Options) -> Result<(), Error> {
         let layout = &options.layout;
-        let declared = options.typed_space().map_or(&[][..], |space| &space.fields);
+        let declared = options.fields();
         let is_needed =
             |field: &Field| !options.allows_partial_rows || options.is_in_key(&field.name);
         let mut columns = Vec::from_iter(self.fields.iter().map(|index| &self.all[*index].name));
@@ -145,45 +145,34 @@ impl Columns {
     }
 
     /// Returns `row` as an object that starts with the `constants`. An empty cell has no field.
-    pub(crate) fn value(&self, row: &Row, constants: &[u8]) -> Result<Vec<u8>, Problem> {
-        let mut out = Vec::with_capacity(128);
-        out.extend(constants);
+    pub(crate) fn value(&self, row: &Row, constants: &str) -> Result<Vec<u8>, Problem> {
+        let mut out = constants.to_owned();
         for index in &self.fields {
             let column = &self.all[*index];
             if let Some(json) = column.read(row)? {
-                json::push_name(&column.name, &mut out);
-                out.extend(json.bytes());
+                json::push_field(&column.name, &json, &mut out);
             }
         }
-
-        if out.is_empty() {
-            out.push(b'{');
-        }
-        out.push(b'}');
-        Ok(out)
+        Ok(json::finish(out))
     }
 }
 
 /// Returns an unfinished JSON object with the layout's constants.
-pub(crate) fn constants(options: &Options) -> Result<Vec<u8>, Problem> {
-    let mut out = Vec::new();
+pub(crate) fn constants(options: &Options) -> Result<String, Problem> {
+    let mut out = String::new();
     for (name, text) in &options.layout.constants {
         let text = tidy(text);
         if text.is_empty() || is_only_key(name, options) {
             continue;
         }
 
-        let declared = options.typed_space().and_then(|space| space.field(name));
-        json::push_name(name, &mut out);
-        let layout = ColumnLayout {
-            field: Some(name.clone()),
-            ..ColumnLayout::default()
-        };
-        out.extend(
-            Column::new(0, layout, declared, options)
-                .json(&text, false)?
-                .bytes(),
+        let column = Column::new(
+            0,
+            ColumnLayout::of_field(name),
+            options.field(name),
+            options,
         );
+        json::push_field(name, &column.json(&text, false)?, &mut out);
     }
     Ok(out)
 }

@@ -13,9 +13,22 @@ use crate::row::field_name;
 use crate::{Zone, json, number};
 
 impl Options {
+    pub(crate) fn space_of(&self, key: &[u8]) -> Option<&Space> {
+        self.rulebook.as_ref()?.space_of(key)
+    }
+
+    /// Returns the declared fields of the space that contains the prefix.
+    pub(crate) fn fields(&self) -> &[Field] {
+        self.typed_space().map_or(&[], |space| &space.fields)
+    }
+
+    pub(crate) fn field(&self, name: &str) -> Option<&Field> {
+        self.typed_space()?.field(name)
+    }
+
     /// Returns the space that contains the prefix, if the rulebook declares its fields.
     pub(crate) fn typed_space(&self) -> Option<&Space> {
-        let space = self.rulebook.as_ref()?.space_of(self.prefix.as_bytes());
+        let space = self.space_of(self.prefix.as_bytes());
         space.filter(|space| !space.fields.is_empty())
     }
 
@@ -37,15 +50,9 @@ impl Options {
 
     /// Returns the declared fields of a row, which is a record or one of its lines.
     pub(crate) fn row_fields(&self) -> &[Field] {
-        let Some(space) = self.typed_space() else {
-            return &[];
-        };
-        let Some(name) = &self.layout.lines else {
-            return &space.fields;
-        };
-        match space.field(name).map(|field| Form::of(&field.kind)) {
-            Some(Form::Lines(fields)) => fields,
-            Some(_) | None => &[],
+        match &self.layout.lines {
+            Some(name) => self.field(name).map(Field::columns).unwrap_or_default(),
+            None => self.fields(),
         }
     }
 
@@ -57,26 +64,8 @@ impl Options {
 
     /// Returns whether a row can leave out the field `name`, because the rulebook fills it in.
     pub(crate) fn is_derived(&self, name: &str) -> bool {
-        let field = self.typed_space().and_then(|space| space.field(name));
-        field.is_some_and(|field| field.derivation.is_some())
-    }
-}
-
-/// Returns whether `name`, from the column `key` of an export, already lies under the prefix. The
-/// row then belongs to that key, even if the entry is older than the space's key template.
-pub(crate) fn is_whole_key(name: &[u8], options: &Options) -> bool {
-    options.is_key_column_default
-        && options.typed_space().is_some()
-        && name.starts_with(options.prefix.as_bytes())
-}
-
-/// Returns the declared fields for the row of an export whose key, after the prefix, is `name`.
-pub(crate) fn fields_of<'a>(name: &[u8], options: &'a Options) -> &'a [Field] {
-    let key = [options.prefix.as_bytes(), name].concat();
-    let rulebook = options.rulebook.as_ref();
-    match rulebook.and_then(|rulebook| rulebook.space_of(&key)) {
-        Some(space) => &space.fields,
-        None => &[],
+        self.field(name)
+            .is_some_and(|field| field.derivation.is_some())
     }
 }
 
@@ -107,7 +96,7 @@ pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
     let space = options.typed_space().expect("a template must have a space");
     let template = space.key.as_ref().expect("a template must apply");
 
-    let object = json::object(str::from_utf8(value).unwrap_or_default()).unwrap_or_default();
+    let object = json::fields(value);
     let text_of = |field: &str| {
         let written = object.get(field)?.get();
         let whole = number::without_zero_fraction(written).map(str::to_owned);
@@ -150,8 +139,7 @@ pub(crate) fn checked(entry: Entry, options: &Options) -> Outcome {
         return Ok(entry);
     }
 
-    let rulebook = options.rulebook.as_ref();
-    let Some(space) = rulebook.and_then(|rulebook| rulebook.space_of(&entry.key)) else {
+    let Some(space) = options.space_of(&entry.key) else {
         return Ok(entry);
     };
 
@@ -174,7 +162,7 @@ fn problem(mismatch: Mismatch, value: &[u8], space: &Space) -> Problem {
         return Problem::wrong_row(mismatch.message);
     };
 
-    let object = json::object(str::from_utf8(value).unwrap_or_default()).unwrap_or_default();
+    let object = json::fields(value);
     wrong_field(
         field,
         object.get(&field.name).map(|cell| cell.get()),

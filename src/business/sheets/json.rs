@@ -54,32 +54,43 @@ fn invalid(error: serde_json::Error) -> Problem {
     Problem::Json { reason }
 }
 
-pub(crate) fn push_string(text: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, text).expect("writing to memory cannot fail");
+/// Returns the fields of a value, or none if it is not an object.
+pub(crate) fn fields(value: &[u8]) -> Object<'_> {
+    object(str::from_utf8(value).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Starts the next field of the object that `out` contains, or starts the object.
-pub(crate) fn push_name(name: &str, out: &mut Vec<u8>) {
-    out.push(if out.is_empty() { b'{' } else { b',' });
-    push_string(name, out);
-    out.push(b':');
+pub(crate) fn string(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
-/// Appends the canonical form of the JSON value `text`.
-pub(crate) fn push_value(text: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
+/// Adds a field to the unfinished object in `out`, or starts the object with it.
+pub(crate) fn push_field(name: &str, json: &str, out: &mut String) {
+    out.push(if out.is_empty() { '{' } else { ',' });
+    out.extend([&string(name), ":", json]);
+}
+
+/// Finishes the object that [`push_field`] has built.
+pub(crate) fn finish(out: String) -> Vec<u8> {
+    let end = if out.is_empty() { "{}" } else { "}" };
+    (out + end).into()
+}
+
+/// Returns the canonical form of the JSON value `text`.
+pub(crate) fn of_value(text: &str) -> Result<String, Problem> {
     check(text, VALUE_DEPTH_MAX)?;
     let value = Json::parse_own(text.as_bytes()).expect("checked JSON must parse");
-    out.extend(value.into_sorted().to_string().bytes());
-    Ok(())
+    Ok(value.into_sorted().to_string())
 }
 
 /// Returns the canonical form of `object`.
 pub(crate) fn of_object(object: &Object<'_>) -> Result<Vec<u8>, Problem> {
     check_values(object)?;
+    Ok(of_value(&serde_json::to_string(object).map_err(invalid)?)?.into())
+}
 
-    let mut out = Vec::new();
-    push_value(&serde_json::to_string(object).map_err(invalid)?, &mut out)?;
-    Ok(out)
+/// Returns bytes that are equal for equal values of a field, such as `1.50` and `1.5`.
+pub fn comparable_field(json: &str) -> Vec<u8> {
+    comparable(format!(r#"{{"":{json}}}"#).as_bytes()).unwrap_or_else(|| json.into())
 }
 
 /// Returns whether two values are equal, or are JSON objects that differ only in their spaces, the

@@ -62,7 +62,7 @@ pub use self::exact::{Json, is_numeric};
 pub use self::export::{
     Edit, Fields, HEADINGS, ListCell, ListColumn, ListWriter, RECORD_HEADINGS, WorkbookError,
 };
-pub use self::json::{comparable, is_same_value};
+pub use self::json::{comparable, comparable_field, is_same_value};
 pub use self::layout::Layout;
 pub use self::locale::Locale;
 pub use self::notation::{Notation, Word};

@@ -67,7 +67,7 @@ pub(crate) enum Format<R> {
 /// A table that is read by a layout.
 pub(crate) struct Ordinary {
     columns: Columns,
-    constants: Vec<u8>,
+    constants: String,
     pub(crate) findings: Findings,
     /// The record of which the rows are lines. It is dropped if one of them is refused.
     record: Option<Record>,
@@ -77,15 +77,6 @@ pub(crate) struct Ordinary {
 pub(crate) type Outcome = Result<Entry, Error>;
 
 impl<R: Read + Seek> Reader<R> {
-    /// Reads `input` by the layout that a [`Preview`] proposes.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Preview::of`] and [`Reader::new`].
-    pub fn open(input: R, options: Options) -> Result<Self, Error> {
-        Self::new(Preview::of(input, options)?)
-    }
-
     /// Reads the file of `preview` by its layout.
     ///
     /// # Errors
@@ -221,7 +212,7 @@ impl Ordinary {
     pub(crate) fn new(findings: Findings, options: &Options) -> Self {
         Self {
             columns: Columns::new(options),
-            constants: Vec::new(),
+            constants: String::new(),
             findings,
             record: options.layout.lines.is_some().then(Record::default),
         }
@@ -257,7 +248,7 @@ impl Ordinary {
         self.findings.check_end(row, header).map_err(at_row)?;
 
         if options.layout.lines.is_some() {
-            let value = columns.value(row, &[]).map_err(at_row)?;
+            let value = columns.value(row, "").map_err(at_row)?;
             record::check_line(&value, options).map_err(at_row)?;
             if let Some(record) = &mut self.record {
                 record.push(row.line, &value)?;

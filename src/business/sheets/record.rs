@@ -35,17 +35,24 @@ impl Record {
     }
 
     /// Returns the record. `value` is the unfinished object with its constants.
-    pub(crate) fn finish(self, mut value: Vec<u8>, options: &Options) -> Outcome {
+    pub(crate) fn finish(self, mut value: String, options: &Options) -> Outcome {
         let layout = &options.layout;
         let line = self.first_line.ok_or(Problem::Empty)?;
 
-        json::push_name(layout.lines.as_deref().unwrap_or_default(), &mut value);
-        value.push(b'[');
-        value.extend(self.lines);
-        value.extend(b"]}");
+        let lines = format!("[{}]", String::from_utf8_lossy(&self.lines));
+        json::push_field(
+            layout.lines.as_deref().unwrap_or_default(),
+            &lines,
+            &mut value,
+        );
 
         let name = layout.constants.get(KEY).cloned().unwrap_or_default();
-        Entry::of(line, joined_name(vec![(KEY, name)]), Ok(value), options)
+        Entry::of(
+            line,
+            joined_name(vec![(KEY, name)]),
+            Ok(json::finish(value)),
+            options,
+        )
     }
 }
 

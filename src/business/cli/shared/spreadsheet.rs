@@ -51,7 +51,7 @@ pub(crate) fn print_figures(
         for value in values {
             match value {
                 Some("") => sheet.writer.cell(b""),
-                Some(digits) => sheet.writer.number(digits),
+                Some(digits) => sheet.writer.json(digits),
                 None => sheet.writer.cell(b"(not known)"),
             }
         }

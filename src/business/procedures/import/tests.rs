@@ -92,7 +92,9 @@ fn import<'a>(
         key_column: "key".into(),
         ..Default::default()
     };
-    let reader = Reader::open(File::open(path).unwrap(), layout).unwrap();
+    let reader = consortium_sheets::Preview::of(File::open(path).unwrap(), layout)
+        .and_then(Reader::new)
+        .unwrap();
 
     let ledger = members.connect();
     let client = owner.client.clone();

@@ -13,8 +13,7 @@ use bytes::Bytes;
 use consortium_client::entries::{Content, Hidden};
 use consortium_records::Version;
 use consortium_rulebook::Space;
-use consortium_sheets::{Entry, is_same_value};
-use serde_json::value::RawValue;
+use consortium_sheets::{Entry, comparable_field};
 
 use super::decision::{Decision, filled_fields, readers};
 use super::plan::{Found, Plan};
@@ -194,7 +193,9 @@ fn merge(old: &[u8], row: &[u8]) -> Option<Merged> {
     let mut fields = fields_of(old)?;
     let mut changed_fields = Vec::new();
     for (name, new) in fields_of(row)? {
-        let is_same = fields.get(&name).is_some_and(|old| is_same_field(new, old));
+        let is_same = fields
+            .get(&name)
+            .is_some_and(|old| comparable_field(new.get()) == comparable_field(old.get()));
         if !is_same && new.get() != "null" {
             changed_fields.push(name.clone());
             fields.insert(name, new);
@@ -205,12 +206,6 @@ fn merge(old: &[u8], row: &[u8]) -> Option<Merged> {
         value: serde_json::to_vec(&fields).expect("JSON must serialise again"),
         changed_fields,
     })
-}
-
-/// Compares two values as parts of objects, so that `1.50` equals `1.5`.
-fn is_same_field(one: &RawValue, other: &RawValue) -> bool {
-    let object = |value: &RawValue| format!(r#"{{"field":{}}}"#, value.get());
-    is_same_value(object(one).as_bytes(), object(other).as_bytes())
 }
 
 /// Returns a private field that may have a value, and whose readers differ in `old` and `new`.

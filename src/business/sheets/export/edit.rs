@@ -16,10 +16,11 @@ use serde_json::value::RawValue;
 use super::workbook::{KEY_HEADING, PLACEHOLDERS, is_editable};
 use crate::Zone;
 use crate::cells::TRUNCATED;
-use crate::column::read_field;
+use crate::column::Column;
 use crate::error::{Error, Problem, shown};
 use crate::header::Header;
-use crate::json::{self, comparable};
+use crate::json::{self, comparable_field};
+use crate::layout::ColumnLayout;
 use crate::notation::{Notation, find_field};
 use crate::options::Options;
 use crate::reader::Entry;
@@ -55,9 +56,10 @@ impl Mark<'_> {
                 let text = text.trim_end_matches("T00:00:00");
                 sha256(&[format!("cell {}\0{text}", tidy(heading)).as_bytes()])
             }
-            Self::Value(name, json) => {
-                sha256(&[format!("value {name}\0").as_bytes(), &canonical(json)[..]])
-            }
+            Self::Value(name, json) => sha256(&[
+                format!("value {name}\0").as_bytes(),
+                &comparable_field(json)[..],
+            ]),
             Self::Aside(heading) => sha256(&[format!("aside {}", tidy(heading)).as_bytes()]),
         };
         hex::encode(&digest.0[..HASH_BYTES])
@@ -74,11 +76,6 @@ impl Stamp {
     fn has(&self, mark: &Mark<'_>) -> bool {
         self.0.contains(&mark.hash())
     }
-}
-
-/// Returns bytes that are equal for equal values, such as `1.50` and `1.5`.
-fn canonical(json: &str) -> Vec<u8> {
-    comparable(format!(r#"{{"":{json}}}"#).as_bytes()).unwrap_or_else(|| json.into())
 }
 
 /// The cells that a person has edited in one row of the desk's workbook.
@@ -108,7 +105,7 @@ impl Edit {
         let mut changed = Vec::new();
         for (name, new) in &self.values {
             let old = fields.get(name).map_or("null", |old| old.get());
-            if canonical(old) == canonical(new) {
+            if comparable_field(old) == comparable_field(new) {
                 continue;
             }
             if !self.stamp.has(&Mark::Value(name, old)) {
@@ -130,15 +127,8 @@ impl Edit {
 pub(crate) struct EditedList {
     key_index: usize,
     stamp_index: usize,
-    columns: Vec<Column>,
-}
-
-struct Column {
-    index: usize,
-    heading: String,
     /// A column such as a total has no field, so it cannot be edited.
-    field: Option<Field>,
-    notation: Notation,
+    columns: Vec<Column>,
 }
 
 impl EditedList {
@@ -153,7 +143,7 @@ impl EditedList {
         let key_index = header.cells.iter().position(|cell| cell == KEY_HEADING);
         let key_index = key_index.ok_or_else(|| header.lacks(KEY_HEADING))?;
 
-        let fields = options.typed_space().map_or(&[][..], |space| &space.fields);
+        let fields = options.fields();
         let rulebook = options.rulebook.as_ref();
         let mut columns: Vec<Column> = Vec::new();
         for (index, heading) in header.cells.iter().enumerate() {
@@ -167,12 +157,12 @@ impl EditedList {
                 return Err(Problem::RepeatedColumn { name }.at(header.line));
             }
             let notation = Notation::new(options.layout.locale, zone, rulebook);
-            columns.push(Column {
-                index,
+            let layout = ColumnLayout {
                 heading: heading.clone(),
-                field: field.cloned(),
-                notation,
-            });
+                field: field.map(|field| field.name.clone()),
+                ..ColumnLayout::default()
+            };
+            columns.push(Column::with_notation(index, layout, field, notation));
         }
         Ok(Self {
             key_index,
@@ -193,8 +183,9 @@ impl EditedList {
             .is_none()
             .then_some(Problem::Incomplete);
         for column in &self.columns {
-            let is_edited = !stamp.has(&Mark::Cell(&column.heading, row.cell(column.index)));
-            match (column.read(row), &column.field) {
+            let heading = &column.layout.heading;
+            let is_edited = !stamp.has(&Mark::Cell(heading, row.cell(column.index)));
+            match (read(column, row), &column.field) {
                 (Ok(json), Some(field)) => {
                     if is_edited {
                         edited.insert(field.name.clone(), json.clone());
@@ -203,7 +194,7 @@ impl EditedList {
                 }
                 (Ok(_), None) => {}
                 (Err(problem), _) if is_edited => return Err(problem.at(row.line)),
-                (Err(_), _) if stamp.has(&Mark::Aside(&column.heading)) => {}
+                (Err(_), _) if stamp.has(&Mark::Aside(heading)) => {}
                 (Err(problem), _) => lack = Some(problem),
             }
         }
@@ -230,27 +221,22 @@ impl EditedList {
     }
 }
 
-impl Column {
-    /// Returns the JSON for this column's cell, which is `null` if that is empty.
-    fn read(&self, row: &Row) -> Result<String, Problem> {
-        let cell = row.cell(self.index);
-        if cell.ends_with(TRUNCATED) || PLACEHOLDERS.contains(&cell) {
-            return Err(Problem::Incomplete);
-        }
-
-        match &self.field {
-            Some(field) if is_editable(field) => {
-                let json = read_field(row, self.index, field, &self.notation)?;
-                Ok(json.unwrap_or_else(|| "null".into()))
-            }
-            Some(_) | None if cell.is_empty() => Ok("null".into()),
-            Some(_) | None => Err(Problem::Mismatch {
-                column: self.heading.clone(),
-                what: format!("{} in the column {}", shown(cell), shown(&self.heading)),
-                expected: "a workbook can neither change nor copy the cells of this column".into(),
-            }),
-        }
+/// Returns the JSON for the cell of `column`, which is `null` if that is empty.
+fn read(column: &Column, row: &Row) -> Result<String, Problem> {
+    let cell = row.cell(column.index);
+    if cell.ends_with(TRUNCATED) || PLACEHOLDERS.contains(&cell) {
+        return Err(Problem::Incomplete);
     }
+    if cell.is_empty() || column.field.as_ref().is_some_and(is_editable) {
+        return Ok(column.read(row)?.unwrap_or_else(|| "null".into()));
+    }
+
+    let heading = &column.layout.heading;
+    Err(Problem::Mismatch {
+        column: heading.clone(),
+        what: format!("{} in the column {}", shown(cell), shown(heading)),
+        expected: "a workbook can neither change nor copy the cells of this column".into(),
+    })
 }
 
 /// Returns the field of a column, and the zone that the heading of a time names.
@@ -270,14 +256,9 @@ pub(super) fn field_with_heading<'a>(
 }
 
 fn object_of(values: &BTreeMap<String, String>) -> Vec<u8> {
-    let mut out = Vec::new();
+    let mut out = String::new();
     for (name, json) in values.iter().filter(|(_, json)| *json != "null") {
-        json::push_name(name, &mut out);
-        out.extend(json.bytes());
+        json::push_field(name, json, &mut out);
     }
-    if out.is_empty() {
-        out.push(b'{');
-    }
-    out.push(b'}');
-    out
+    json::finish(out)
 }

@@ -12,7 +12,7 @@ use consortium_rulebook::Field;
 
 use crate::cells::{JSON, TRUNCATED, Writer, recover, unmarked};
 use crate::column::Kind;
-use crate::declared::{self, column_kind};
+use crate::declared::column_kind;
 use crate::error::{Doubt, Error, Problem};
 use crate::header::{HEADING_BYTES_MAX, Header};
 use crate::json::{self, Object};
@@ -85,7 +85,7 @@ impl Fields {
         writer.cell(if object.is_some() { b"" } else { value });
         for name in &self.0 {
             match object.as_ref().and_then(|object| object.get(name)) {
-                Some(field) => write_field(field.get(), writer),
+                Some(field) => writer.json(field.get()),
                 None => writer.verbatim(""),
             }
         }
@@ -94,7 +94,7 @@ impl Fields {
 
 /// Returns the fields of `value`, if it has some and an import would accept them.
 fn object_in(value: &[u8]) -> Option<Object<'_>> {
-    let object = json::object(str::from_utf8(value).ok()?).ok()?;
+    let object = json::fields(value);
     if object.is_empty() || json::of_object(&object).is_err() {
         return None;
     }
@@ -102,33 +102,30 @@ fn object_in(value: &[u8]) -> Option<Object<'_>> {
 }
 
 impl Writer {
-    /// Adds the JSON number `digits` with the locale's decimal sign.
-    pub fn number(&mut self, digits: &str) {
-        write_field(digits, self);
-    }
-}
+    /// Adds the JSON value `field` so that its type shows. A number gets the locale's decimal sign.
+    pub fn json(&mut self, field: &str) {
+        let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
+        let digits = || field.bytes().filter(u8::is_ascii_digit).count();
 
-fn write_field(field: &str, writer: &mut Writer) {
-    let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
-    let digits = || field.bytes().filter(u8::is_ascii_digit).count();
-
-    if field.starts_with('"')
-        && let Ok(text) = serde_json::from_str::<String>(field)
-        && !text.is_empty()
-        && !text.contains(is_control)
-        && !text.ends_with(TRUNCATED)
-    {
-        let is_typed = number::is_numeric(&text) || boolean(&text).is_some();
-        writer.text(&text, is_typed || text.starts_with(JSON));
-    } else if boolean(field).is_some() {
-        writer.verbatim(field);
-    } else if field.bytes().all(|byte| b"-.0123456789".contains(&byte)) && digits() <= DIGITS_MAX {
-        let decimal = writer.locale.decimal.to_string();
-        writer.verbatim(&field.replace('.', &decimal));
-    } else {
-        let mut compact = JSON.as_bytes().to_vec();
-        json::push_value(field, &mut compact).expect("the whole object has been checked");
-        writer.cell(&compact);
+        if field.starts_with('"')
+            && let Ok(text) = serde_json::from_str::<String>(field)
+            && !text.is_empty()
+            && !text.contains(is_control)
+            && !text.ends_with(TRUNCATED)
+        {
+            let is_typed = number::is_numeric(&text) || boolean(&text).is_some();
+            self.text(&text, is_typed || text.starts_with(JSON));
+        } else if boolean(field).is_some() {
+            self.verbatim(field);
+        } else if field.bytes().all(|byte| b"-.0123456789".contains(&byte))
+            && digits() <= DIGITS_MAX
+        {
+            let decimal = self.locale.decimal.to_string();
+            self.verbatim(&field.replace('.', &decimal));
+        } else {
+            let compact = json::of_value(field).expect("the whole object has been checked");
+            self.cell(format!("{JSON}{compact}").as_bytes());
+        }
     }
 }
 
@@ -213,9 +210,15 @@ impl Listing {
         }
 
         let name = self.name(row);
-        let fields = declared::fields_of(&name, options);
+        let space = options.space_of(&[options.prefix.as_bytes(), &name].concat());
+        let fields = space.map_or(&[][..], |space| &space.fields);
         let value = self.value(row, fields);
-        let mut entry = if declared::is_whole_key(&name, options) {
+
+        // A whole key belongs to its row, even if the entry is older than the space's key template.
+        let is_whole_key = options.is_key_column_default
+            && options.typed_space().is_some()
+            && name.starts_with(options.prefix.as_bytes());
+        let mut entry = if is_whole_key {
             let value = value.map_err(|problem| problem.at(row.line))?;
             Entry::new(row.line, name, value)
         } else {
@@ -227,18 +230,17 @@ impl Listing {
             entry.untyped_value = exported.filter(|exported| *exported != entry.value);
         }
         entry.exported_version = self.version(row, &entry.key);
-        entry.hidden_fields = self.hidden_fields(row);
-        Ok(Some(entry))
-    }
 
-    /// Returns the names in a cell such as `total (not_party) scan (withheld)`.
-    fn hidden_fields(&self, row: &Row) -> Vec<String> {
-        let cell = self.hidden_index.map_or("", |index| row.cell(index));
-        let cell = unmarked(cell, self.separator);
-        let names = cell
+        // The cell is like `total (not_party) scan (withheld)`.
+        let hidden = unmarked(
+            self.hidden_index.map_or("", |index| row.cell(index)),
+            self.separator,
+        );
+        let names = hidden
             .split_whitespace()
             .filter(|word| !word.starts_with('('));
-        names.map(str::to_owned).collect()
+        entry.hidden_fields = names.map(str::to_owned).collect();
+        Ok(Some(entry))
     }
 
     /// Returns the key of the current row, without the prefix.
@@ -281,24 +283,24 @@ impl Listing {
             check_cell(row, index, "value")?;
         }
 
-        let mut out = Vec::new();
+        let mut out = String::new();
         for (name, index) in &self.fields {
             let cell = row.cell(*index);
             if cell.is_empty() {
                 continue;
             }
 
-            json::push_name(name, &mut out);
             check_cell(row, *index, name)?;
-            if let Some(field) = declared.iter().find(|field| field.name == *name)
+            let json = if let Some(field) = declared.iter().find(|field| field.name == *name)
                 && let Some(json) = self.declared(row, *index, field)
             {
-                out.extend(json.bytes());
+                json
             } else if row.origin(*index).is_number() {
-                out.extend_from_slice(cell.as_bytes());
+                cell.into()
             } else {
-                self.push_field(name, cell, &mut out)?;
-            }
+                self.undeclared(name, cell)?
+            };
+            json::push_field(name, &json, &mut out);
         }
 
         if out.is_empty() {
@@ -307,8 +309,7 @@ impl Listing {
         if !whole.is_empty() {
             return Err(Problem::TwoValues);
         }
-        out.push(b'}');
-        Ok(out)
+        Ok(json::finish(out))
     }
 
     /// Returns a cell's JSON with the type of its `field`. Returns `None` if the cell must show its
@@ -341,29 +342,28 @@ impl Listing {
         }
     }
 
-    fn push_field(&self, name: &str, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
+    /// Returns the JSON of a cell that shows its own type.
+    fn undeclared(&self, name: &str, cell: &str) -> Result<String, Problem> {
         let bytes = recover(cell, self.separator);
         let text = String::from_utf8_lossy(&bytes);
         let column = format!("{FIELD}{name}");
         let is_marked = cell.starts_with('\'');
 
         if !is_marked && let Some(field) = text.strip_prefix(JSON) {
-            json::push_value(field, out)?;
+            json::of_value(field)
         } else if let Some(word) = boolean(cell) {
-            out.extend_from_slice(word.as_bytes());
+            Ok(word.into())
         } else if number::is_rounded(cell) {
-            return Err(Doubt::Rounded.about(&column, cell));
+            Err(Doubt::Rounded.about(&column, cell))
         } else if number::is_numeric(cell) && !number::is_code(cell.trim()) {
             // Exports have no grouping, so `1.234` may come from a locale with the other sign.
             let number = number::parse(cell.trim(), self.decimal);
             let number = number.filter(|number| !number.is_grouped_whole);
             let doubt = Doubt::ExportedNumber(number::example(self.decimal));
-            let number = number.ok_or_else(|| doubt.about(&column, cell))?;
-            out.extend_from_slice(number.json.as_bytes());
+            Ok(number.ok_or_else(|| doubt.about(&column, cell))?.json)
         } else {
-            json::push_string(&text, out);
+            Ok(json::string(&text))
         }
-        Ok(())
     }
 }
 

@@ -34,7 +34,6 @@ impl Notation {
         cell: &str,
         is_number: bool,
     ) -> Result<String, Doubt> {
-        let string = |text: &str| serde_json::Value::from(text).to_string();
         let number = || {
             if is_number {
                 return Ok(cell.to_owned());
@@ -43,22 +42,18 @@ impl Notation {
         };
 
         match kind {
-            Kind::Text => Ok(string(self.unlabelled(field, cell)?)),
+            Kind::Text => Ok(json::string(self.unlabelled(field, cell)?)),
             Kind::Number => number(),
             Kind::Integer => {
                 let whole = number::without_zero_fraction(&number()?).map(str::to_owned);
                 whole.ok_or(Doubt::Not("a whole number"))
             }
-            Kind::Date => Ok(string(&self.date_text(field, cell)?)),
+            Kind::Date => Ok(json::string(&self.date_text(field, cell)?)),
             Kind::Boolean => {
                 let word = words::stated_boolean(cell).map(str::to_owned);
                 word.ok_or(Doubt::Not("yes or no"))
             }
-            Kind::Json => {
-                let mut out = Vec::new();
-                json::push_value(cell, &mut out).map_err(|_| Doubt::Not("valid JSON"))?;
-                Ok(String::from_utf8_lossy(&out).into_owned())
-            }
+            Kind::Json => json::of_value(cell).map_err(|_| Doubt::Not("valid JSON")),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 
 use super::{assert_fails, options, read};
-use crate::{Fields, HEADINGS, Locale, Reader, Writer, is_same_value};
+use crate::{Fields, HEADINGS, Locale, Preview, Reader, Writer, is_same_value};
 
 fn export(values: &[Vec<u8>], locale: Locale) -> String {
     let (mut fields, mut writer) = (Fields::default(), Writer::new(locale, |_| false));
@@ -58,7 +58,9 @@ fn importing_an_export_gives_the_same_values() {
     for (tag, words) in [("en", ""), ("fr", ""), ("de-CH", "locale=de-CH")] {
         let options = options(&format!("{words} key=key"));
         let file = export(&values, tag.parse().expect(tag));
-        let reader = Reader::open(Cursor::new(file), options).expect("an export");
+        let reader = Preview::of(Cursor::new(file), options)
+            .and_then(Reader::new)
+            .expect("an export");
         let entries = Vec::from_iter(reader.map(|it| it.expect("a valid row")));
         assert_eq!(entries.len(), values.len());
         for (entry, value) in entries.iter().zip(&values) {

@@ -10,7 +10,7 @@ use std::io::Cursor;
 
 use consortium_rulebook::Rulebook;
 
-use crate::{Entry, Layout, Options, Reader, Totals};
+use crate::{Entry, Layout, Options, Preview, Reader, Totals};
 
 const RULEBOOK: &str = "
 edition = 2
@@ -96,7 +96,7 @@ pub(crate) fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
 fn read_with(file: impl AsRef<[u8]>, options: Options) -> Vec<String> {
     let error = |error: crate::Error| format!("{error} -> {}", error.advice());
     let text = |it: Entry| String::from_utf8([it.key, it.value].join(&b' ')).expect("text");
-    match Reader::open(Cursor::new(file.as_ref()), options) {
+    match Preview::of(Cursor::new(file.as_ref()), options).and_then(Reader::new) {
         Ok(reader) => reader.map(|it| it.map_or_else(error, text)).collect(),
         Err(failed) => vec![error(failed)],
     }
@@ -117,7 +117,9 @@ fn read_by(file: &str, layout: &str, words: &str) -> Vec<String> {
 
 /// Returns the notes about a file and its skipped rows, one on each line.
 pub(crate) fn notes(file: impl AsRef<[u8]>, words: &str) -> String {
-    let mut reader = Reader::open(Cursor::new(file.as_ref()), options(words)).unwrap();
+    let mut reader = Preview::of(Cursor::new(file.as_ref()), options(words))
+        .and_then(Reader::new)
+        .unwrap();
     reader.by_ref().for_each(drop);
     [reader.notes(), &reader.skipped().notes]
         .concat()
@@ -237,7 +239,9 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
 fn every_row_is_read_refused_or_skipped() {
     let file = "Claims\n\nid,amount\nA-1,5\nA-1,x\nid,amount\nA-2,x\nA-3,7\nSum,12";
     let words = "in=claims/ skip=5 totals=skip";
-    let mut reader = Reader::open(Cursor::new(file), options(words)).unwrap();
+    let mut reader = Preview::of(Cursor::new(file), options(words))
+        .and_then(Reader::new)
+        .unwrap();
     let outcomes = Vec::from_iter(
         reader
             .by_ref()

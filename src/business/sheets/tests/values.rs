@@ -15,8 +15,8 @@ use crate::date::Order;
 use crate::declared::column_kind;
 use crate::json::object;
 use crate::{
-    Entry, Fields, HEADINGS, ListCell, ListColumn, ListWriter, Locale, Notation, Options, Reader,
-    Writer, Zone, is_same_value,
+    Entry, Fields, HEADINGS, ListCell, ListColumn, ListWriter, Locale, Notation, Options, Preview,
+    Reader, Writer, Zone, is_same_value,
 };
 
 const RULEBOOK: &str = r#"
@@ -426,7 +426,9 @@ fn imported(
         ..Options::default()
     };
     options.layout.set_locale(locale);
-    let reader = Reader::open(Cursor::new(file), options).unwrap();
+    let reader = Preview::of(Cursor::new(file), options)
+        .and_then(Reader::new)
+        .unwrap();
     Vec::from_iter(reader.map(|entry| entry.map_err(|error| error.to_string())))
 }
 
