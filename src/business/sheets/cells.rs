@@ -36,8 +36,6 @@ pub struct Writer {
     pub(crate) locale: Locale,
     is_invisible: fn(char) -> bool,
     text: String,
-    /// The cell that is being written, before its quotes are doubled.
-    cell: String,
     is_in_row: bool,
     has_truncated: bool,
 }
@@ -49,7 +47,6 @@ impl Writer {
             locale,
             is_invisible,
             text: String::new(),
-            cell: String::new(),
             is_in_row: false,
             has_truncated: false,
         }
@@ -68,7 +65,7 @@ impl Writer {
                 self.verbatim(text);
             }
             Ok(text) if is_printable() || !text.contains(is_control) => self.text(text, false),
-            Ok(_) | Err(_) => self.verbatim(&format!("{BINARY}{}", hex::encode(bytes))),
+            Ok(_) | Err(_) => self.verbatim(format!("{BINARY}{}", hex::encode(bytes))),
         }
     }
 
@@ -80,8 +77,7 @@ impl Writer {
 
     /// Returns the rows that were added since the last call.
     pub fn take(&mut self) -> String {
-        let capacity = self.text.len();
-        std::mem::replace(&mut self.text, String::with_capacity(capacity))
+        std::mem::take(&mut self.text)
     }
 
     /// Returns whether any cell was too long for a spreadsheet.
@@ -97,42 +93,30 @@ impl Writer {
             || is_changed_as_number(text, self.locale)
             || is_changed_as_word(text, self.locale);
 
+        let mut cell = String::new();
         let separator = self.locale.separator;
         let pieces = text.split_inclusive(|c| is_foreign_break(c, separator));
         for (index, piece) in pieces.enumerate() {
             if (index == 0 && needs_mark) || piece.starts_with('\'') || self.is_formula(piece) {
-                self.cell.push('\'');
+                cell.push('\'');
             }
-            self.cell.push_str(piece);
+            cell.push_str(piece);
         }
 
-        self.end_cell();
+        self.verbatim(cell);
     }
 
     /// Adds a cell that is known to be harmless.
-    pub(crate) fn verbatim(&mut self, text: &str) {
-        self.cell.push_str(text);
-        self.end_cell();
-    }
-
-    fn end_cell(&mut self) {
-        self.has_truncated |= truncate(&mut self.cell);
+    pub(crate) fn verbatim(&mut self, text: impl Into<String>) {
+        let mut cell = text.into();
+        self.has_truncated |= truncate(&mut cell);
 
         if self.is_in_row {
             self.text.push(self.locale.separator.into());
         }
         self.is_in_row = true;
 
-        self.text.push('"');
-        for piece in self.cell.split_inclusive('"') {
-            self.text.push_str(piece);
-            if piece.ends_with('"') {
-                self.text.push('"');
-            }
-        }
-        self.text.push('"');
-
-        self.cell.clear();
+        self.text.extend(["\"", &cell.replace('"', "\"\""), "\""]);
     }
 
     /// Returns whether `text` starts like a formula, after anything that a spreadsheet may strip.

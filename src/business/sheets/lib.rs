@@ -60,7 +60,8 @@ pub use self::declared::means;
 pub use self::error::{Doubt, Error, Problem};
 pub use self::exact::{Json, is_numeric};
 pub use self::export::{
-    Edit, Fields, HEADINGS, ListCell, ListColumn, ListWriter, RECORD_HEADINGS, WorkbookError,
+    Edit, Fields, HEADINGS, ListCell, ListColumn, ListWriter, PLACEHOLDERS, RECORD_HEADINGS,
+    WorkbookError,
 };
 pub use self::json::{comparable, comparable_field, is_same_value};
 pub use self::layout::Layout;

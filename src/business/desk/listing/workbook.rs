@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use consortium_blocks::time;
-use consortium_sheets::{Json, ListCell, ListColumn, ListWriter, WorkbookError, Zone};
+use consortium_sheets::{
+    Json, ListCell, ListColumn, ListWriter, PLACEHOLDERS, WorkbookError, Zone,
+};
 use serde_json::json;
 
 use super::column::Column;
@@ -113,19 +115,20 @@ pub(super) fn write<'b>(
 fn cell_in(row: Visible<'_>, column: ListColumn<'_>) -> ListCell {
     let text = match column {
         ListColumn::Field(field) => {
+            let [erased, private, breach, unavailable] = PLACEHOLDERS;
             return match row.lack_of(field) {
-                None => ListCell::Json(row.field(&field.name).unwrap_or(&Json::Null).to_string()),
-                Some(Lack::Erased) => ListCell::Erased,
-                Some(Lack::Private) => ListCell::Private,
-                Some(Lack::Breach) => ListCell::Breach,
-                Some(_) => ListCell::Unavailable,
+                None => Ok(row.field(&field.name).unwrap_or(&Json::Null).to_string()),
+                Some(Lack::Erased) => Err(erased),
+                Some(Lack::Private) => Err(private),
+                Some(Lack::Breach) => Err(breach),
+                Some(_) => Err(unavailable),
             };
         }
         ListColumn::Changed => row.time_us().map(time::write),
         ListColumn::Value => row.text().map(|text| text_of(text)),
         ListColumn::Warning => warning_about(row).map(str::to_owned),
     };
-    ListCell::Json(json!(text).to_string())
+    Ok(json!(text).to_string())
 }
 
 fn warning_about(row: Visible<'_>) -> Option<&str> {

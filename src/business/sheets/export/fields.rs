@@ -121,7 +121,7 @@ impl Writer {
             && digits() <= DIGITS_MAX
         {
             let decimal = self.locale.decimal.to_string();
-            self.verbatim(&field.replace('.', &decimal));
+            self.verbatim(field.replace('.', &decimal));
         } else {
             let compact = json::of_value(field).expect("the whole object has been checked");
             self.cell(format!("{JSON}{compact}").as_bytes());

@@ -17,7 +17,7 @@ pub(crate) use self::fields::FIELD;
 use self::fields::Listing;
 pub use self::fields::{Fields, HEADINGS, RECORD_HEADINGS};
 pub(crate) use self::workbook::READ_ONLY;
-pub use self::workbook::{ListCell, ListColumn, ListWriter, WorkbookError};
+pub use self::workbook::{ListCell, ListColumn, ListWriter, PLACEHOLDERS, WorkbookError};
 use crate::error::Error;
 use crate::header::Header;
 use crate::options::Options;

@@ -18,8 +18,7 @@ use crate::number::{DIGITS_MAX, written_out};
 
 pub(super) const KEY_HEADING: &str = "Key";
 /// The texts for values that the desk lacks, which must not look like no value.
-pub(super) const PLACEHOLDERS: [&str; 4] =
-    ["(erased)", "(private)", "(in breach)", "(not available)"];
+pub const PLACEHOLDERS: [&str; 4] = ["(erased)", "(private)", "(in breach)", "(not available)"];
 /// These two limits bound the memory of a workbook, which is built as a whole.
 const CELLS_MAX: usize = 1_000_000;
 const TEXT_BYTES_MAX: usize = 64 << 20;
@@ -59,20 +58,8 @@ pub enum ListColumn<'a> {
     Warning,
 }
 
-/// The content of a cell.
-#[derive(Clone, Debug)]
-pub enum ListCell {
-    /// A value as JSON, which is `null` if there is none.
-    Json(String),
-    /// The value has been erased.
-    Erased,
-    /// Only other companies can read the value.
-    Private,
-    /// The value breaks a rule.
-    Breach,
-    /// The value is missing for another reason.
-    Unavailable,
-}
+/// A value as JSON, which is `null` if there is none, or else one of the [`PLACEHOLDERS`].
+pub type ListCell = Result<String, &'static str>;
 
 /// Collects the rows of a list in a workbook.
 pub struct ListWriter<'a> {
@@ -198,7 +185,7 @@ impl<'a> ListWriter<'a> {
 
         let mut row = Vec::new();
         for (column, heading) in &self.columns {
-            let cell = match (cell_in(*column).json(), *column) {
+            let cell = match (&cell_in(*column), *column) {
                 (Err(placeholder), _) => Cell::text(placeholder),
                 (Ok(json), ListColumn::Field(field)) => {
                     stamp.add(&Mark::Value(&field.name, json));
@@ -223,13 +210,13 @@ impl<'a> ListWriter<'a> {
         self.records.push(key, row, &mut self.size)?;
 
         for (field, sheet) in &mut self.lines {
-            let cell = cell_in(ListColumn::Field(field));
-            let json = cell.json();
+            let json = cell_in(ListColumn::Field(field));
             if let Err(placeholder) = json {
                 sheet.push(key, [Cell::text(placeholder)], &mut self.size)?;
             }
 
-            let lines = serde_json::from_str::<Vec<Object<'_>>>(json.unwrap_or_default());
+            let lines =
+                serde_json::from_str::<Vec<Object<'_>>>(json.as_deref().unwrap_or_default());
             for line in lines.unwrap_or_default() {
                 let row = field.columns().iter().map(|column| {
                     let json = line.get(&column.name).map_or("null", |value| value.get());
@@ -275,20 +262,6 @@ impl<'a> ListWriter<'a> {
             workbook.push_worksheet(sheet.grid);
         }
         Ok(workbook.save_to_buffer()?)
-    }
-}
-
-impl ListCell {
-    /// Returns the value, or else the text in its place.
-    fn json(&self) -> Result<&str, &'static str> {
-        let [erased, private, breach, unavailable] = PLACEHOLDERS;
-        match self {
-            Self::Json(json) => Ok(json),
-            Self::Erased => Err(erased),
-            Self::Private => Err(private),
-            Self::Breach => Err(breach),
-            Self::Unavailable => Err(unavailable),
-        }
     }
 }
 

@@ -15,8 +15,8 @@ use crate::date::Order;
 use crate::declared::column_kind;
 use crate::json::object;
 use crate::{
-    Entry, Fields, HEADINGS, ListCell, ListColumn, ListWriter, Locale, Notation, Options, Preview,
-    Reader, Writer, Zone, is_same_value,
+    Entry, Fields, HEADINGS, ListColumn, ListWriter, Locale, Notation, Options, Preview, Reader,
+    Writer, Zone, is_same_value,
 };
 
 const RULEBOOK: &str = r#"
@@ -335,10 +335,10 @@ fn workbook_of(book: &Rulebook, fields: &[&Field], zone: &Zone, records: &[Strin
         let values = object(record).unwrap();
         let cell_in = |column: ListColumn<'_>| {
             let ListColumn::Field(field) = column else {
-                return ListCell::Json(r#""2027-01-01T10:00:00.000001Z""#.into());
+                return Ok(r#""2027-01-01T10:00:00.000001Z""#.into());
             };
             let value = values.get(&field.name);
-            ListCell::Json(value.map_or("null", |value| value.get()).into())
+            Ok(value.map_or("null", |value| value.get()).into())
         };
         writer.push(&format!("{id:03}"), cell_in).unwrap();
     }
