@@ -137,6 +137,11 @@ pub(crate) fn can_mean(unit: &str, declared: &str) -> bool {
 
 /// Returns whether `cell` is an amount in some locale.
 pub(crate) fn is_amount(cell: &str) -> bool {
-    Amount::split(cell)
-        .is_some_and(|amount| amount.to_json('.').is_some() || amount.to_json(',').is_some())
+    readings(cell) != [None, None]
+}
+
+/// Returns `cell` as a JSON number with a decimal point, and with a decimal comma.
+pub(crate) fn readings(cell: &str) -> [Option<String>; 2] {
+    let amount = Amount::split(cell);
+    ['.', ','].map(|decimal| amount.as_ref()?.to_json(decimal))
 }

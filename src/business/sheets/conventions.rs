@@ -140,24 +140,28 @@ impl Conventions {
 
     /// Reads a date as [`Conventions::day`] shows it.
     pub(crate) fn read_day(&self, text: &str) -> Option<civil::Date> {
-        let mut parts = Parts::default();
-        if !self.fit("{date}", text, &mut parts)?.is_empty() {
-            return None;
-        }
-        civil::Date::new(parts.year, parts.month, parts.day).ok()
+        Some(self.read("{date}", 0, text)?.date())
     }
 
     /// Reads a text that is exactly a time in one of the patterns.
     pub(crate) fn read_time(&self, text: &str) -> Option<civil::DateTime> {
         let mut hours = self.times.iter().zip((0..24).cycle());
-        hours.find_map(|(pattern, hour)| {
-            let mut parts = Parts::default();
-            if !self.fit(pattern, text, &mut parts)?.is_empty() {
-                return None;
-            }
-            let date = civil::Date::new(parts.year, parts.month, parts.day).ok()?;
-            Some(date.to_datetime(civil::Time::new(hour, parts.minute, parts.second, 0).ok()?))
-        })
+        hours.find_map(|(pattern, hour)| self.read(pattern, hour, text))
+    }
+
+    fn read(&self, pattern: &str, hour: i8, text: &str) -> Option<civil::DateTime> {
+        let mut parts = Parts::default();
+        if !self.fit(pattern, text, &mut parts)?.is_empty() {
+            return None;
+        }
+        let Parts {
+            year,
+            month,
+            day,
+            minute,
+            second,
+        } = parts;
+        civil::DateTime::new(year, month, day, hour, minute, second, 0).ok()
     }
 
     /// Matches the start of `text` with `pattern`, and returns the rest.

@@ -195,14 +195,11 @@ impl Evidence {
 
     /// Returns the type with which a workbook stores all cells.
     pub(crate) fn stored_kind(&self) -> Option<Kind> {
-        let counts = [
-            (Kind::Number, self.stored_numbers),
-            (Kind::Date, self.stored_dates),
-        ];
-        let found = counts
-            .into_iter()
-            .find(|(_, count)| *count > 0 && *count == self.filled);
-        found.map(|(kind, _)| kind)
+        match self.filled {
+            0 => None,
+            all if all == self.stored_numbers => Some(Kind::Number),
+            all => (all == self.stored_dates).then_some(Kind::Date),
+        }
     }
 
     /// Returns the type that most cells could have in place of text.

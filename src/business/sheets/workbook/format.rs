@@ -5,7 +5,7 @@
 //! a colour or a currency, and `_` and `*` turn the next character into padding.
 
 use super::cell::Cell;
-use crate::amount::{Amount, MINUS_SIGNS, is_currency};
+use crate::amount::{self, MINUS_SIGNS, is_currency};
 use crate::number::{GROUPING, has_leading_zero, is_digits};
 use crate::row::{Label, Origin};
 use crate::words;
@@ -41,7 +41,7 @@ fn currency_of(tag: &str) -> &str {
     let plain = symbol.trim().trim_end_matches('.').replace('￥', "¥");
     let locale = locale.trim_start_matches('0').to_ascii_uppercase();
     for (shared, code, locales) in LOCAL_CURRENCIES {
-        if shared == plain && locales.split(' ').any(|known| known == locale) {
+        if shared == plain && words::is_listed(locales, &locale) {
             return code;
         }
     }
@@ -283,8 +283,7 @@ pub(super) fn of_shown(
         return cell;
     };
     let middle = &shown[start..=last];
-    let amount = Amount::split(middle);
-    let readings = ['.', ','].map(|decimal| amount.as_ref()?.to_json(decimal));
+    let readings = amount::readings(middle);
     let exact = readings
         .iter()
         .flatten()

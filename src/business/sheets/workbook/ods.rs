@@ -64,7 +64,7 @@ pub(super) fn read(
             }
         }
     }
-    builder.finish()
+    builder.end_row()
 }
 
 fn read_tables(content: impl Read) -> Result<Vec<Table>, Fault> {

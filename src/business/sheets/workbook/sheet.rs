@@ -73,10 +73,6 @@ impl<'a> Builder<'a> {
         self.insert(column, cell)
     }
 
-    pub(super) fn finish(mut self) -> Result<(), Fault> {
-        self.end_row()
-    }
-
     /// Counts the text as it arrives, because any number of cells can refer to one long string.
     fn insert(&mut self, column: u32, cell: Cell) -> Result<(), Fault> {
         self.text_bytes +=
@@ -88,7 +84,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn end_row(&mut self) -> Result<(), Fault> {
+    /// Writes the current row. The caller does that after the last cell.
+    pub(super) fn end_row(&mut self) -> Result<(), Fault> {
         self.apply_merges()?;
 
         let mut row = Row::default();

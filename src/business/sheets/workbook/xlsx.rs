@@ -61,7 +61,7 @@ pub(super) fn read(
         }
         builder.push(position, formulas.mark(position, cell, contents))?;
     }
-    builder.finish()
+    builder.end_row()
 }
 
 /// Returns the date or the duration that `data` is in the format `shown`, if it is one.
