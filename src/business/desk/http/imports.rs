@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::Method;
 use consortium_business_procedures::import::Existing;
 use consortium_crypto::Digest;
-use consortium_sheets::Layout;
+use consortium_sheets::{Layout, Options};
 
 use super::call::Call;
 use super::openapi::Route;
@@ -170,17 +170,19 @@ async fn read(call: &Call, body: Body) -> Result<(Import, Permit), Problem> {
     if let Some(locale) = parameters.optional("locale")? {
         layout.set_locale(locale);
     }
-    let skip_like = Vec::from_iter(parameters.optional::<u64>("skip_like")?);
-    let utc_offset = parameters.optional("utc_offset")?;
+    let options = Options {
+        layout,
+        skip_like: Vec::from_iter(parameters.optional("skip_like")?),
+        utc_offset: parameters.optional("utc_offset")?,
+        ..Options::default()
+    };
 
     let (file, permit) = receive(call, body, FILE_BYTES_MAX).await?;
     let import = Import {
         space: call.space.clone(),
         file,
         existing: existing.unwrap_or_default(),
-        layout,
-        skip_like,
-        utc_offset,
+        options,
         ..Import::default()
     };
     Ok((import, permit))

@@ -22,7 +22,7 @@ use consortium_client::unstable::derived_records;
 use consortium_crypto::{Digest, sha256};
 use consortium_records::{Condition, Transaction, Update, Who};
 use consortium_rulebook::Space;
-use consortium_sheets::{Entry, Json, Layout, Options, Preview, Reader, Zone};
+use consortium_sheets::{Entry, Json, Options, Preview, Reader};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
@@ -58,9 +58,8 @@ pub(crate) struct Import {
     pub(crate) space: String,
     pub(crate) file: Bytes,
     pub(crate) existing: Existing,
-    pub(crate) layout: Layout,
-    pub(crate) skip_like: Vec<u64>,
-    pub(crate) utc_offset: Option<Zone>,
+    /// The layout and the other options that the request states.
+    pub(crate) options: Options,
     pub(crate) progress: Arc<Progress>,
     /// The digest of the preview, or `None` to make one.
     pub(crate) previewed: Option<Digest>,
@@ -115,15 +114,11 @@ impl Desk {
             skipped,
             mut problems,
         } = read(&import, space, &book)?;
-        let options = procedure::Options {
-            existing: import.existing,
-            is_dry_run: import.previewed.is_none(),
-        };
         let judge = Judge::new(
             self.client.clone(),
             self.entries.clone(),
             book.rulebook.clone(),
-            options,
+            import.existing,
         );
 
         // This comes before any key is sent to a member.
@@ -164,6 +159,7 @@ impl Desk {
         for (row, decision) in rows.iter_mut().zip(&mut decisions) {
             if let Some(value) = whole.get(&row.key[..]) {
                 row.value = value.to_vec();
+                decision.merged = None;
                 if !decision.has_value {
                     decision.new_readers = judge.assume_new(row).new_readers;
                 }
@@ -204,7 +200,7 @@ impl Desk {
                 .collect();
             match Box::pin(self.try_terms(&terms, &parties, &book)).await {
                 Ok(()) => {
-                    let changes = changes(&rows, &decisions, &whole, space);
+                    let changes = changes(&rows, &decisions, space);
                     agreement = Some(json!({"changes": changes, "parties": partners}));
                 }
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
@@ -437,22 +433,14 @@ fn joined(batches: &[Update]) -> Update {
     only(all)
 }
 
-/// Returns the writes as the changes of a request. `whole` has the records with computed fields.
-fn changes(
-    rows: &[Entry],
-    decisions: &[Decision],
-    whole: &BTreeMap<Bytes, Bytes>,
-    space: &Space,
-) -> Vec<serde_json::Value> {
+/// Returns the writes as the changes of a request.
+fn changes(rows: &[Entry], decisions: &[Decision], space: &Space) -> Vec<serde_json::Value> {
     let mut changes = Vec::new();
     for (row, decision) in rows.iter().zip(decisions) {
         let Some(version) = decision.plan.version() else {
             continue;
         };
-        let value: &[u8] = match whole.get(&row.key[..]) {
-            Some(record) => record,
-            None => decision.merged.as_ref().unwrap_or(&row.value),
-        };
+        let value = decision.merged.as_ref().unwrap_or(&row.value);
 
         let key = short_key(space, &row.key);
         let mut change =
@@ -584,23 +572,20 @@ fn removals(decisions: &[Decision]) -> Vec<Removal> {
 
 /// Counts the records in which each company besides `own` becomes a reader of private fields.
 fn new_readers(decisions: &[Decision], own: &str) -> Vec<NewReader> {
-    let mut companies: BTreeMap<&str, (BTreeSet<&String>, u64)> = BTreeMap::new();
+    let mut companies = BTreeMap::new();
     for (company, fields) in decisions.iter().flat_map(|decision| &decision.new_readers) {
-        let (all_fields, records) = companies.entry(company.as_str()).or_default();
-        all_fields.extend(fields);
-        *records += 1;
+        let reader = companies
+            .entry(company.as_str())
+            .or_insert_with(|| NewReader {
+                company: company.clone(),
+                fields: BTreeSet::new(),
+                records: 0,
+            });
+        reader.fields.extend(fields.clone());
+        reader.records += 1;
     }
     companies.remove(own);
-
-    let mut shown = Vec::new();
-    for (company, (fields, records)) in companies {
-        shown.push(NewReader {
-            company: company.to_owned(),
-            fields: fields.into_iter().cloned().collect(),
-            records,
-        });
-    }
-    shown
+    companies.into_values().collect()
 }
 
 fn row_problem(line: impl Into<Option<u64>>, message: impl ToString) -> RowProblem {
@@ -625,13 +610,11 @@ fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor
         key_column: "key".into(),
         is_key_column_default: true,
         rulebook: book.rulebook.clone(),
-        layout: import.layout.clone(),
-        skip_like: import.skip_like.clone(),
-        utc_offset: import.utc_offset.clone(),
+
         workbook_mib_max: Some(WORKBOOK_MIB_MAX),
         allows_partial_rows: import.existing == Existing::Update,
         has_no_flags: true,
-        ..Options::default()
+        ..import.options.clone()
     };
     Preview::of(Cursor::new(import.file.clone()), options).map_err(unreadable)
 }

@@ -1,12 +1,13 @@
 //! Lets a caller follow and cancel its import with further requests.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use consortium_crypto::Digest;
 
 use crate::access::caller::Caller;
 use crate::api::ImportProgress;
+use crate::desk::lock;
 use crate::problem::{Code, Problem};
 
 #[derive(Default)]
@@ -15,10 +16,6 @@ pub(crate) struct Progress(Mutex<ImportProgress>);
 /// The imports that are under way, by their callers and previews. Each is dropped with its request.
 #[derive(Default)]
 pub(crate) struct Running(Mutex<HashMap<(String, Digest), Weak<Progress>>>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Progress {
     pub(crate) fn get(&self) -> ImportProgress {

@@ -177,7 +177,7 @@ impl Importer<'_> {
                 refreshes += 1;
                 ranges.push(range);
             } else if let [row] = part {
-                if is_taken(row.plan, &outcome) && self.judge.options.existing == Existing::Keep {
+                if is_taken(row.plan, &outcome) && self.judge.existing == Existing::Keep {
                     row.plan = Plan::Keep;
                     rows.spool.mark(row.offset, row.plan.to_mark())?;
                     continue;

@@ -205,7 +205,7 @@ impl Judge {
         now: &Version,
         records: &Records,
     ) -> Result<Decision, Error> {
-        let existing = self.options.existing;
+        let existing = self.existing;
         if self.is_update(entry) {
             return Box::pin(self.plan_update(entry, stored_key, now, records)).await;
         }

@@ -94,3 +94,7 @@ pub(super) fn readers(group: &Group, record: &Fields<'_>) -> BTreeSet<String> {
     }
     companies
 }
+
+pub(super) fn to_json(fields: &Fields<'_>) -> Vec<u8> {
+    serde_json::to_vec(fields).expect("JSON must serialise again")
+}

@@ -21,7 +21,7 @@ use consortium_rulebook::{Derivation, Field, Space};
 use consortium_sheets::{Entry, comparable, is_same_value};
 
 use super::batches::refusal_of_row;
-use super::decision::{Fields, filled_fields};
+use super::decision::{filled_fields, to_json};
 use super::private::fields_of;
 use super::{Error, Existing, Judge};
 
@@ -91,7 +91,7 @@ impl Judge {
             }
         };
         if let Some(key) = series.claim(space, &row.value) {
-            if self.options.existing == Existing::Stop {
+            if self.existing == Existing::Stop {
                 return Ok(Some(format!(
                     "it has the values of '{}'. If that is its record from an earlier import, keep \
                      existing records. If it is a new one, state its number",
@@ -236,7 +236,7 @@ impl Judge {
     }
 
     pub(super) fn derived_space(&self, key: &[u8]) -> Option<&Space> {
-        let space = self.rulebook.as_ref()?.space_of(key);
+        let space = self.space_of(key);
         space.filter(|space| space.has_derived_fields())
     }
 }
@@ -299,8 +299,4 @@ fn split_number(key: &Bytes) -> Option<(Bytes, u64)> {
     let start = key.len() - digits.count();
     let number = str::from_utf8(&key[start..]).ok()?.parse().ok()?;
     Some((key.slice(..start), number))
-}
-
-fn to_json(fields: &Fields<'_>) -> Vec<u8> {
-    serde_json::to_vec(fields).expect("JSON must serialise again")
 }

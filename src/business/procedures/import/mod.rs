@@ -39,7 +39,7 @@ use consortium_blocks::Parameters;
 use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
 use consortium_records::{Query, RULEBOOK, Who};
-use consortium_rulebook::Rulebook;
+use consortium_rulebook::{Rulebook, Space};
 use consortium_sheets::{Entry, Reader, Skipped};
 use tokio::sync::OnceCell;
 
@@ -69,11 +69,13 @@ pub enum Existing {
     Update,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Options {
     pub existing: Existing,
     /// Tries every row, and writes nothing.
     pub is_dry_run: bool,
+    /// The other signers. If there are any, the rows are proposed to them.
+    pub parties: BTreeSet<Who>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -271,7 +273,7 @@ pub struct Judge {
     rulebook: Option<Rulebook>,
     /// The spaces that have had erasable fields. An erasure outlasts the rulebook that allowed it.
     erasable_prefixes: OnceCell<BTreeSet<Bytes>>,
-    options: Options,
+    existing: Existing,
 }
 
 impl Judge {
@@ -279,15 +281,19 @@ impl Judge {
         client: Client,
         entries: Entries,
         rulebook: Option<Rulebook>,
-        options: Options,
+        existing: Existing,
     ) -> Self {
         Self {
             client,
             entries,
             rulebook,
             erasable_prefixes: OnceCell::new(),
-            options,
+            existing,
         }
+    }
+
+    fn space_of(&self, key: &[u8]) -> Option<&Space> {
+        self.rulebook.as_ref()?.space_of(key)
     }
 }
 
@@ -334,8 +340,8 @@ impl<'a> Import<'a> {
         };
         Ok(Self {
             importer: Importer {
-                judge: Judge::new(client, entries, None, options),
-                parties: BTreeSet::new(),
+                judge: Judge::new(client, entries, None, options.existing),
+                parties: options.parties,
                 operation_bytes_max: bytes_max as usize,
                 is_cancelled,
             },
@@ -347,12 +353,6 @@ impl<'a> Import<'a> {
             },
             timeout: ledger.limit,
         })
-    }
-
-    /// Proposes the rows to `parties` instead of writing them, unless there are none.
-    pub fn with_parties(mut self, parties: BTreeSet<Who>) -> Self {
-        self.importer.parties = parties;
-        self
     }
 }
 

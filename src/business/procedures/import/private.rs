@@ -12,8 +12,8 @@ use consortium_client::entries::{self, Content, Hidden};
 use consortium_records::Version;
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, is_same_value};
-use serde_json::value::RawValue;
 
+use super::decision::{Fields, filled_fields, to_json};
 use super::plan::Found;
 use super::{Error, Judge};
 
@@ -36,7 +36,7 @@ pub(super) fn overhead_bytes(space: &Space, key: &[u8]) -> usize {
 impl Judge {
     /// Returns the space of `key`, if that has private fields.
     pub(super) fn private_space(&self, key: &[u8]) -> Option<&Space> {
-        let space = self.rulebook.as_ref()?.space_of(key);
+        let space = self.space_of(key);
         space.filter(|space| space.has_private_fields())
     }
 
@@ -80,14 +80,15 @@ impl Judge {
 
         // An export can lack fields that we can read, unless its user has filled them in.
         let stated = fields_of(&value).unwrap_or_default();
-        let readable = fields_of(whole).unwrap_or_default();
-        let is_left_out =
-            |name: &&String| readable.contains_key(*name) && !stated.contains_key(*name);
-        let left_out = Vec::from_iter(row.hidden_fields.iter().filter(is_left_out));
-        if is_same_without(whole, &left_out, &value) {
+        let Some(mut readable) = fields_of(whole) else {
+            return Found::Other;
+        };
+        let count = readable.len();
+        readable.retain(|name, _| stated.contains_key(name) || !row.hidden_fields.contains(name));
+        if is_same_value(&to_json(&readable), &value) {
             return Found::Same;
         }
-        if !left_out.is_empty() {
+        if readable.len() < count {
             return Found::Fuller;
         }
         Found::Other
@@ -121,25 +122,11 @@ impl Judge {
 /// Returns whether `row` has a value for a field that is erased in `record`. Even an export of the
 /// current version can have one, because an erasure does not change the version.
 pub(super) fn fills_erased_field(row: &Entry, record: Option<&entries::Entry>) -> bool {
-    let stated = fields_of(&row.value).unwrap_or_default();
+    let stated = filled_fields(&row.value);
     let mut hidden = record.into_iter().flat_map(|record| &record.hidden_fields);
-    hidden.any(|field| {
-        let value = stated.get(&field.name);
-        field.reason == Hidden::Forgotten && value.is_some_and(|value| value.get() != "null")
-    })
+    hidden.any(|field| field.reason == Hidden::Forgotten && stated.contains_key(&field.name))
 }
 
-pub(super) fn fields_of(value: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
+pub(super) fn fields_of(value: &[u8]) -> Option<Fields<'_>> {
     serde_json::from_slice(value).ok()
-}
-
-/// Returns whether the JSON object `value` equals `other` once its `fields` are removed.
-fn is_same_without(value: &[u8], fields: &[&String], other: &[u8]) -> bool {
-    let Some(mut object) = fields_of(value) else {
-        return false;
-    };
-
-    object.retain(|name, _| !fields.contains(&name));
-    let rest = serde_json::to_vec(&object).expect("JSON must serialise again");
-    is_same_value(&rest, other)
 }

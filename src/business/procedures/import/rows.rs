@@ -88,9 +88,8 @@ impl Importer<'_> {
             }
 
             // These checks come before any request, because the key may have a private value.
-            let rulebook = self.judge.rulebook.as_ref();
-            let space = rulebook.and_then(|rulebook| rulebook.space_of(&entry.key));
-            if rulebook.is_some() && space.is_none() {
+            let space = self.judge.space_of(&entry.key);
+            if self.judge.rulebook.is_some() && space.is_none() {
                 return Err(Error::OutsideSpace { line: entry.line });
             }
             private_columns.refuse(&entry.key, space)?;

@@ -15,7 +15,7 @@ use consortium_records::Version;
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, comparable_field};
 
-use super::decision::{Decision, filled_fields, readers};
+use super::decision::{Decision, filled_fields, readers, to_json};
 use super::plan::{Found, Plan};
 use super::private::{Records, fields_of, fills_erased_field};
 use super::{Error, Existing, Judge};
@@ -49,16 +49,10 @@ pub enum Refusal {
     Closed,
 }
 
-/// A record after an update.
-struct Merged {
-    value: Vec<u8>,
-    changed_fields: Vec<String>,
-}
-
 impl Judge {
     /// Returns whether `row` is merged into its record.
     pub(super) fn is_update(&self, row: &Entry) -> bool {
-        self.options.existing == Existing::Update || row.edit.is_some()
+        self.existing == Existing::Update || row.edit.is_some()
     }
 
     /// Decides about a row that an update would write as a new record.
@@ -104,26 +98,21 @@ impl Judge {
                 refuse(Refusal::Deleted)
             };
         };
-        let merged = if let Some(edit) = &row.edit {
-            let Some((value, changed_fields)) = edit.apply(old) else {
-                let is_kept = self.options.existing == Existing::Keep;
-                return skip(if is_kept { Plan::Keep } else { Plan::Outdated });
-            };
-            Merged {
-                value,
-                changed_fields,
-            }
-        } else if let Some(merged) = merge(old, &row.value) {
-            merged
-        } else {
-            return refuse(Refusal::Unreadable);
+        let merged = match &row.edit {
+            Some(edit) => edit.apply(old),
+            None => merge(old, &row.value),
         };
-        if merged.changed_fields.is_empty() {
+        let (merged, changed) = match merged {
+            Some(merged) => merged,
+            None if row.edit.is_none() => return refuse(Refusal::Unreadable),
+            None if self.existing == Existing::Keep => return skip(Plan::Keep),
+            None => return skip(Plan::Outdated),
+        };
+        if changed.is_empty() {
             return skip(Plan::Unchanged);
         }
 
         // An export of the current version cannot have anything that was forgotten before it.
-        let changed = &merged.changed_fields;
         let fields = Some(changed.as_slice());
         let is_current = row.exported_version == Some(now.number);
         if fills_erased_field(row, record)
@@ -142,54 +131,44 @@ impl Judge {
             }
         }
 
-        let plan = Plan::of(
-            found,
-            now.number,
-            row.exported_version,
-            self.options.existing,
-        );
+        let plan = Plan::of(found, now.number, row.exported_version, self.existing);
         if !matches!(plan, Plan::Write { .. }) {
             return skip(plan);
         }
         if let Some(space) = self.private_space(&row.key)
-            && let Some(field) = field_with_other_readers(space, old, &merged.value, &hidden_names)
+            && let Some(field) = field_with_other_readers(space, old, &merged, &hidden_names)
         {
             return refuse(Refusal::Readers { field });
         }
         let mut old_names = fields_of(old).unwrap_or_default().into_keys();
-        if let Some(field) = old_names.find(|name| self.is_undeclared(&row.key, name)) {
+        if let Some(space) = self.space_of(&row.key)
+            && !space.fields.is_empty()
+            && let Some(field) = old_names.find(|name| space.field(name).is_none())
+        {
             return refuse(Refusal::Leftover { field });
         }
         if hidden_names.is_empty()
-            && let Some(reason) = self.mismatch(&row.key, &merged.value)
+            && let Some(reason) = self.mismatch(&row.key, &merged)
         {
             return refuse(Refusal::Invalid { reason });
         }
 
         Ok(Decision {
-            merged: Some(self.without_computed(&row.key, merged.value, changed)),
+            merged: Some(self.without_computed(&row.key, merged, &changed)),
             ..Decision::without_effects(plan, has_value)
-        })
-    }
-
-    /// Returns whether the rulebook declares the fields of `key`, and `name` is not one of them.
-    fn is_undeclared(&self, key: &[u8], name: &str) -> bool {
-        let space = self.rulebook.as_ref().and_then(|book| book.space_of(key));
-        space.is_some_and(|space| {
-            !space.fields.is_empty() && space.fields.iter().all(|field| field.name != name)
         })
     }
 
     /// Returns why `value` does not fit the fields of its space, if it does not.
     fn mismatch(&self, key: &[u8], value: &[u8]) -> Option<String> {
-        let space = self.rulebook.as_ref()?.space_of(key)?;
+        let space = self.space_of(key)?;
         Some(space.check_input(key, value).err()?.message)
     }
 }
 
-/// Returns `old` with the values of `row`, unless one of them is not a JSON object. A null is like
-/// an empty cell, and changes nothing.
-fn merge(old: &[u8], row: &[u8]) -> Option<Merged> {
+/// Returns `old` with the values of `row`, and the names of the changed fields, unless one of them
+/// is not a JSON object. A null is like an empty cell, and changes nothing.
+fn merge(old: &[u8], row: &[u8]) -> Option<(Vec<u8>, Vec<String>)> {
     let mut fields = fields_of(old)?;
     let mut changed_fields = Vec::new();
     for (name, new) in fields_of(row)? {
@@ -202,10 +181,7 @@ fn merge(old: &[u8], row: &[u8]) -> Option<Merged> {
         }
     }
 
-    Some(Merged {
-        value: serde_json::to_vec(&fields).expect("JSON must serialise again"),
-        changed_fields,
-    })
+    Some((to_json(&fields), changed_fields))
 }
 
 /// Returns a private field that may have a value, and whose readers differ in `old` and `new`.

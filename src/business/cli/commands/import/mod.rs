@@ -201,6 +201,7 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
     let options = import::Options {
         existing: args.existing,
         is_dry_run: args.dry_run,
+        parties: args.with.iter().cloned().collect(),
     };
     // A missing home directory is reported only when a row needs it.
     let keystore = packaged::keystore().ok();
@@ -216,7 +217,6 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
         &is_cancelled,
     );
     let import = import.map_err(|error| report.explain(error))?;
-    let import = import.with_parties(args.with.iter().cloned().collect());
     let result = consortium_procedures::run(import, &mut |event| report.show(event)).await;
     if let Some((operation, submitted)) = report.proposed.take() {
         return announce(common, &client, &args.with, &operation, &submitted).await;

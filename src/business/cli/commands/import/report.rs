@@ -274,8 +274,7 @@ impl<'a> Report<'a> {
             if let Verdict::Rejected { rejection, .. } = &verdict {
                 self.has_broken_rule |= rejection.code() == Some(Code::Rule);
             }
-            let word = word_for(&verdict, self.args.existing);
-            let problem = failure_of(verdict);
+            let (word, problem) = explain_verdict(verdict, self.args.existing);
             let reason = problem.as_ref().map(|failure| &failure.what);
 
             if self.args.dry_run && output.is_json() {
@@ -348,29 +347,19 @@ impl<'a> Report<'a> {
     }
 }
 
-fn word_for(verdict: &Verdict, existing: Existing) -> &'static str {
-    match verdict {
-        Verdict::Create => "create",
-        Verdict::Replace if existing == Existing::Update => "update",
-        Verdict::Replace => "replace",
-        Verdict::Unchanged => "unchanged",
-        Verdict::Keep => "keep",
-        Verdict::NotSent => "not sent",
-        Verdict::Outdated | Verdict::Partial | Verdict::Conflict => "conflict",
-        Verdict::NotUpdated(_) | Verdict::Refused { .. } | Verdict::Rejected { .. } => "rejected",
-    }
-}
-
-/// Returns the failure if `verdict` keeps its row from being imported.
-fn failure_of(verdict: Verdict) -> Option<Failure> {
-    Some(match verdict {
-        Verdict::Create
-        | Verdict::Replace
-        | Verdict::Unchanged
-        | Verdict::Keep
-        | Verdict::NotSent => {
-            return None;
-        }
+/// Returns the word for `verdict`, and the failure if it keeps its row from being imported.
+fn explain_verdict(verdict: Verdict, existing: Existing) -> (&'static str, Option<Failure>) {
+    let is_conflict = matches!(
+        verdict,
+        Verdict::Outdated | Verdict::Partial | Verdict::Conflict
+    );
+    let failure = match verdict {
+        Verdict::Create => return ("create", None),
+        Verdict::Replace if existing == Existing::Update => return ("update", None),
+        Verdict::Replace => return ("replace", None),
+        Verdict::Unchanged => return ("unchanged", None),
+        Verdict::Keep => return ("keep", None),
+        Verdict::NotSent => return ("not sent", None),
         Verdict::Outdated => Failure::refused(
             ErrorName::RowConflict,
             "the record has a newer version than the one in the export",
@@ -409,7 +398,9 @@ fn failure_of(verdict: Verdict) -> Option<Failure> {
             }
             failure
         }
-    })
+    };
+    let word = if is_conflict { "conflict" } else { "rejected" };
+    (word, Some(failure))
 }
 
 pub(super) fn unreadable(path: &Path, error: &consortium_sheets::Error) -> Failure {
