@@ -166,12 +166,11 @@ pub(crate) fn constants(options: &Options) -> Result<String, Problem> {
             continue;
         }
 
-        let column = Column::new(
-            0,
-            ColumnLayout::of_field(name),
-            options.field(name),
-            options,
-        );
+        let layout = ColumnLayout {
+            field: Some(name.clone()),
+            ..ColumnLayout::default()
+        };
+        let column = Column::new(0, layout, options.field(name), options);
         json::push_field(name, &column.json(&text, false)?, &mut out);
     }
     Ok(out)
@@ -194,7 +193,9 @@ fn check_names(
 ) -> Result<(), Error> {
     for field in declared {
         if is_required(field) && is_needed(field) && !names.contains(&&field.name) {
-            return Err(header.lacks_field(&field.name).at(header.line));
+            let name = field.name.clone();
+            let found = header.listed();
+            return Err(Problem::MissingField { name, found }.at(header.line));
         }
     }
 

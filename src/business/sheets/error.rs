@@ -113,7 +113,6 @@ pub enum Problem {
         shown(cell)
     )]
     UnknownTypes { cell: String, types: String },
-
     #[error("invalid JSON: {reason}")]
     Json { reason: String },
     #[error("the export does not contain the whole value of this row")]
@@ -398,11 +397,6 @@ impl Problem {
 }
 
 impl Error {
-    /// Returns the next step for the user of `consortium import`.
-    pub fn advice(&self) -> String {
-        self.problem.advice(true)
-    }
-
     /// Returns the name of the cell that is at fault, such as `E7`.
     pub fn cell(&self) -> Option<String> {
         Some(format!(

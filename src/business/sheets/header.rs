@@ -278,15 +278,8 @@ impl Header {
         }
     }
 
-    /// Returns the problem that no column has the field `name`, which the rulebook requires.
-    pub(crate) fn lacks_field(&self, name: &str) -> Problem {
-        Problem::MissingField {
-            name: name.to_owned(),
-            found: self.listed(),
-        }
-    }
-
-    fn listed(&self) -> String {
+    /// Returns the first headings, for a message.
+    pub(crate) fn listed(&self) -> String {
         let found = self.cells.iter().take(20).map(|cell| shown(cell.trim()));
         Vec::from_iter(found).join(", ")
     }

@@ -78,15 +78,6 @@ pub(crate) struct ColumnLayout {
     pub(crate) has_times: bool,
 }
 
-impl ColumnLayout {
-    pub(crate) fn of_field(name: &str) -> Self {
-        Self {
-            field: Some(name.into()),
-            ..Self::default()
-        }
-    }
-}
-
 impl Layout {
     /// Parses TOML, or the same settings as a JSON object.
     ///

@@ -610,7 +610,6 @@ fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor
         key_column: "key".into(),
         is_key_column_default: true,
         rulebook: book.rulebook.clone(),
-
         workbook_mib_max: Some(WORKBOOK_MIB_MAX),
         allows_partial_rows: import.existing == Existing::Update,
         has_no_flags: true,

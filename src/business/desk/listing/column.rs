@@ -133,8 +133,10 @@ impl<'a> Column<'a> {
         'a: 'r,
     {
         let text = self.text(row)?;
-        if let (Self::Field(field), Cow::Borrowed(value)) = (self, &text) {
-            return Some(language.label(field, value).into());
+        if language.is_personal
+            && let (Self::Field(field), Cow::Borrowed(value)) = (self, &text)
+        {
+            return Some(language.notation.label(field, value).into());
         }
         Some(text)
     }

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use consortium_rulebook::{Field, Rulebook};
+use consortium_rulebook::Rulebook;
 use consortium_sheets::{Notation, Word};
 use icu_collator::options::{CollatorOptions, Strength};
 use icu_collator::preferences::CollationNumericOrdering;
@@ -51,14 +51,6 @@ impl Language {
             fingerprint: format!("{tag:?} {zone} {:?}", rulebook.map(Rulebook::labels)),
             collator,
         })
-    }
-
-    /// Returns what the reader sees for `value`, such as the full name of a company.
-    pub(super) fn label<'v>(&'v self, field: &'v Field, value: &'v str) -> &'v str {
-        if self.is_personal {
-            return self.notation.label(field, value);
-        }
-        value
     }
 
     /// Returns bytes that compare as `text` does in this language.

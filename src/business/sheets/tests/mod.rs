@@ -94,7 +94,7 @@ pub(crate) fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
 }
 
 fn read_with(file: impl AsRef<[u8]>, options: Options) -> Vec<String> {
-    let error = |error: crate::Error| format!("{error} -> {}", error.advice());
+    let error = |error: crate::Error| format!("{error} -> {}", error.problem.advice(true));
     let text = |it: Entry| String::from_utf8([it.key, it.value].join(&b' ')).expect("text");
     match Preview::of(Cursor::new(file.as_ref()), options).and_then(Reader::new) {
         Ok(reader) => reader.map(|it| it.map_or_else(error, text)).collect(),

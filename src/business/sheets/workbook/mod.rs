@@ -60,10 +60,7 @@ fn damaged(reason: impl Display) -> Fault {
 }
 
 /// The rows of a sheet, each as a line of JSON.
-pub(crate) struct Sheet {
-    rows: BufReader<SpooledTempFile>,
-    line: String,
-}
+pub(crate) struct Sheet(BufReader<SpooledTempFile>);
 
 impl Sheet {
     /// Reads the sheet of the layout, or else the only one. Assumptions are added to `notes`.
@@ -80,26 +77,22 @@ impl Sheet {
         };
         notes.extend(unpacked.map_err(Problem::Workbook)?);
 
-        let sheet = Self {
-            rows: BufReader::new(rows),
-            line: String::new(),
-        };
-        Ok(sheet.rewound()?)
+        Ok(Self(BufReader::new(rows)).rewound()?)
     }
 
     pub(crate) fn rewound(mut self) -> std::io::Result<Self> {
-        self.rows.rewind()?;
+        self.0.rewind()?;
         Ok(self)
     }
 }
 
 impl Rows for Sheet {
     fn read(&mut self, row: &mut Row) -> Result<bool, Error> {
-        self.line.clear();
-        if self.rows.read_line(&mut self.line)? == 0 {
+        let mut line = String::new();
+        if self.0.read_line(&mut line)? == 0 {
             return Ok(false);
         }
-        *row = serde_json::from_str(&self.line).map_err(std::io::Error::from)?;
+        *row = serde_json::from_str(&line).map_err(std::io::Error::from)?;
         Ok(true)
     }
 }

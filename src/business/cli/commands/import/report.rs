@@ -405,7 +405,7 @@ fn explain_verdict(verdict: Verdict, existing: Existing) -> (&'static str, Optio
 
 pub(super) fn unreadable(path: &Path, error: &consortium_sheets::Error) -> Failure {
     let what = format!("{}: {error}", path.display());
-    Failure::usage(ErrorName::InvalidSheet, what, error.advice())
+    Failure::usage(ErrorName::InvalidSheet, what, error.problem.advice(true))
 }
 
 pub(super) fn temporary(error: io::Error) -> Failure {
