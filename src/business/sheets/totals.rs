@@ -4,7 +4,7 @@
 //! judged by whether its figures add up those above, and by whether it has what the records above
 //! have: a cell in the same columns, and a code such as an id, a date or a choice.
 
-use crate::amount::Amount;
+use crate::amount;
 use crate::column::{Column, Kind};
 use crate::number::is_digits;
 use crate::row::{Origin, Row};
@@ -330,7 +330,6 @@ impl Detector {
         if row.origin(index).is_number() || is_digits(cell) {
             return [cell.parse().ok(); 2];
         }
-        let amount = Amount::split(cell);
-        ['.', ','].map(|decimal| amount.as_ref()?.to_json(decimal)?.parse().ok())
+        amount::readings(cell).map(|json| json?.parse().ok())
     }
 }
