@@ -72,28 +72,26 @@ pub(crate) struct Column {
     /// rulebook cannot do that, because its authors have not seen the file.
     pub(crate) is_confirmed: bool,
     pub(crate) is_key: bool,
-    /// Its part of the layout, with what the locale decides.
+    /// Its part of the layout.
     pub(crate) layout: ColumnLayout,
     pub(crate) field: Option<Field>,
-    notation: Notation,
+    pub(crate) notation: Notation,
 }
 
 impl Column {
     pub(crate) fn new(
         index: usize,
-        mut layout: ColumnLayout,
+        layout: ColumnLayout,
         field: Option<&Field>,
         options: &Options,
     ) -> Self {
-        let locale = options.layout.locale;
-        if let Some(locale) = locale {
-            layout.decimal = layout.decimal.or(Some(locale.decimal));
-            layout.order = layout.order.or(locale.order);
-        }
-
-        let mut notation = Notation::new(locale, options.offset(), options.rulebook.as_ref());
-        notation.decimal = layout.decimal;
-        notation.order = layout.order;
+        let mut notation = Notation::new(
+            options.layout.locale,
+            options.offset(),
+            options.rulebook.as_ref(),
+        );
+        notation.decimal = layout.decimal.or(notation.decimal);
+        notation.order = layout.order.or(notation.order);
         notation.currency.clone_from(&layout.unit);
         Self::with_notation(index, layout, field, notation)
     }

@@ -184,10 +184,10 @@ impl Evidence {
         }
 
         let kind = layout.kind.unwrap_or(column.kind);
-        if matches!(kind, Kind::Number | Kind::Integer) && column.layout.decimal.is_none() {
+        if matches!(kind, Kind::Number | Kind::Integer) && column.notation.decimal.is_none() {
             layout.decimal = self.decimals.settled(DECIMALS);
         }
-        if kind == Kind::Date && column.layout.order.is_none() {
+        if kind == Kind::Date && column.notation.order.is_none() {
             layout.order = self.orders.settled(ORDERS);
         }
         layout.has_times |= self.has_times && kind == Kind::Date;

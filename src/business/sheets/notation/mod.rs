@@ -29,7 +29,7 @@ pub struct Notation {
     pub(crate) zone: Option<Zone>,
     /// The label of each company that the rulebook names.
     companies: BTreeMap<String, String>,
-    /// These two override the locale. If neither decides, a text must have only one reading.
+    /// A layout can override the locale in these two. Without them, a text must have one reading.
     pub(crate) decimal: Option<char>,
     pub(crate) order: Option<Order>,
     /// The only currency that a number may show.
@@ -53,8 +53,8 @@ impl Notation {
             locale,
             zone: zone.into(),
             companies,
-            decimal: None,
-            order: None,
+            decimal: locale.map(|locale| locale.decimal),
+            order: locale.and_then(|locale| locale.order),
             currency: None,
         }
     }

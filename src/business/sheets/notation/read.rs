@@ -95,8 +95,7 @@ impl Notation {
 
     /// Returns the JSON for a number, which may show its `unit`.
     pub(super) fn number(&self, cell: &str, unit: Option<&str>) -> Result<String, Doubt> {
-        let decimal = self.decimal.or(self.locale.map(|locale| locale.decimal));
-        let wrong = || Doubt::Not(number::example(decimal.unwrap_or('.')));
+        let wrong = || Doubt::Not(number::example(self.decimal.unwrap_or('.')));
 
         let mut text = self.usual(cell);
         if let Some(conventions) = self.conventions()
@@ -120,7 +119,7 @@ impl Notation {
             }
         }
 
-        let decimal = decimal.or_else(|| amount.decimal());
+        let decimal = self.decimal.or_else(|| amount.decimal());
         let decimal = decimal.ok_or(Doubt::Could("be read as different numbers"))?;
         amount.to_json(decimal).ok_or_else(wrong)
     }
@@ -169,7 +168,7 @@ impl Notation {
     pub(super) fn date(&self, cell: &str) -> Result<Date, Doubt> {
         let text = self.usual(cell);
         let local_order = self.locale.and_then(|locale| locale.order);
-        let order = self.order.or(local_order);
+        let order = self.order;
         if order == local_order
             && let Some(date) = self.shown_date(&text)
         {
