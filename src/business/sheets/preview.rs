@@ -101,7 +101,7 @@ impl<R: Read + Seek> Format<R> {
             if let Source::Csv(rows) = &mut table.source {
                 rows.make_exact();
             }
-            return Ok(Self::Export(table, Box::new(export)));
+            return Ok(Self::Export(table, export));
         }
 
         let is_new_layout = options.layout.columns.is_empty();

@@ -60,7 +60,7 @@ pub struct Reader<R> {
 
 pub(crate) enum Format<R> {
     Lines(Box<Lines<R>>),
-    Export(Table<R>, Box<Export>),
+    Export(Table<R>, Export),
     Ordinary(Table<R>, Box<Ordinary>),
 }
 
