@@ -142,7 +142,7 @@ pub enum Problem {
 
 #[derive(Debug)]
 pub enum Event {
-    /// A step begins to work through `rows` rows.
+    /// A step begins to work through `rows` rows. Their number is 0 until they have been read.
     Started {
         step: Step,
         rows: u64,
@@ -391,12 +391,10 @@ impl Procedure for Import<'_> {
         let state = &mut self.state;
         assert_eq!(state.problems, 0, "no step starts after a row has failed");
 
-        if *step != Step::Read {
-            report(Event::Started {
-                step: *step,
-                rows: rows.count,
-            });
-        }
+        report(Event::Started {
+            step: *step,
+            rows: rows.count,
+        });
 
         let mut counted = |event: Event| {
             if matches!(event, Event::Problem(_)) {
