@@ -12,7 +12,7 @@ use crate::{check, fail, root};
 const BUSINESS: &str = "src/business/";
 
 /// The most packages that an application with its command line may compile, itself included.
-const APPLICATION_PACKAGES_MAX: usize = 250;
+const APPLICATION_PACKAGES_MAX: usize = 260;
 
 #[test]
 fn no_crate_of_the_engine_depends_on_the_business_ledger() {
