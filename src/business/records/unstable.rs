@@ -4,6 +4,7 @@ pub use super::encoding::cells::{
     ALL_YEARS, CELL_FIELDS_MAX, CELL_SEPARATOR, CELL_VALUE_CHARS_MAX, CELL_YEARS, Cells,
     TOTAL_LINES_MAX,
 };
+pub use super::encoding::declarations::is_held_by_others;
 pub use super::encoding::declarations::{
     Admission, DECLARATIONS, DERIVED_MARK, Placement, is_for_programs,
 };
@@ -15,7 +16,6 @@ pub use super::encoding::protections::{DeclaredGroup, Protection};
 pub use super::encoding::reader_operations::successor_name;
 pub use super::encoding::references::Reference;
 pub use super::encoding::rejection::{Cause, Rejection};
-pub use super::encoding::space::is_held_by_others;
 pub use super::encoding::total_keys::TOTALS;
 pub use super::encoding::totals::{
     INCOMPLETE_TOTALS, Measure, TOTALS_MAX, Total, ZERO_TOTAL, incomplete_key_of, is_total_key,

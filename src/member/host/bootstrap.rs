@@ -2,16 +2,16 @@
 //!
 //! [`Bootstrapping`] combines three parts: the bootstrap state machine, the gossip overlay, which
 //! suggests peers to download from, and the prefetching of the blocks above the snapshot. The
-//! caller passes in an input, and then calls [`Bootstrapping::next_action`] until no action is left.
-//! It must finish each action before it asks for the next one.
+//! caller passes in an input, and then calls [`Bootstrapping::next_action`] until no action is
+//! left. It must finish each action before it asks for the next one.
 //!
 //! Invariants:
 //! - The member may crash between any two actions, and then resumes from the data on disk. Tested
 //!   by `newcomers_that_go_down_at_every_step_resume`.
 //! - A snapshot is verified first, then added to the catalog, and only then given its proof.
 //!   Enforced by `on_event`.
-//! - The marker that requests a bootstrap is deleted last, when everything else is durable. Enforced
-//!   by `finish`.
+//! - The marker that requests a bootstrap is deleted last, when everything else is durable.
+//!   Enforced by `finish`.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

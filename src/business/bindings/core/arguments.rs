@@ -3,8 +3,6 @@
 //! An argument that is ignored could be an id or a condition, so every unknown name is an error.
 //! Errors never quote a value, which may be a secret.
 
-use std::sync::Arc;
-
 use consortium_client::Bytes;
 use consortium_client::api::Whose;
 use consortium_client::application::records::{Condition, Mode, Moment, Transaction, Who};
@@ -12,7 +10,6 @@ use consortium_client::crypto::{Digest, SecretKey};
 use consortium_client::entries::Month;
 use consortium_client::feed::Position;
 
-use crate::client::{Client, Connection};
 use crate::error::Error;
 use crate::value::{Handle, Value};
 
@@ -51,12 +48,6 @@ impl Arguments {
             Some((name, _)) => Err(Error::invalid(format!("unexpected argument '{name}'"))),
             None => Ok(()),
         }
-    }
-
-    /// Fails if an argument is left, and otherwise connects. Nothing is sent before that check.
-    pub(crate) async fn connect(self, client: &Client) -> Result<Arc<Connection>, Error> {
-        self.finish()?;
-        client.connection().await
     }
 
     fn remove(&mut self, name: &str) -> Option<Value> {

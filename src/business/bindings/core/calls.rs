@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 
 use crate::arguments::Arguments;
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, unknown};
 use crate::keys;
 use crate::process::PerProcess;
 use crate::reads::{self, Pages};
@@ -160,10 +160,6 @@ async fn next(target: &Handle) -> Result<Value, Error> {
 
 fn refuse_arguments(arguments: Value) -> Result<(), Error> {
     Arguments::parse(arguments, |_| Ok(()))
-}
-
-pub(crate) fn unknown(method: &str) -> Error {
-    Error::invalid(format!("there is no call '{method}' for this object"))
 }
 
 /// Reports a cancellation if it is dropped before its call has finished.

@@ -64,6 +64,14 @@ pub(crate) struct Connection {
     pub(crate) home: Option<String>,
 }
 
+impl Arguments {
+    /// Fails if an argument is left, and otherwise connects. Nothing is sent before that check.
+    pub(crate) async fn connect(self, client: &Client) -> Result<Arc<Connection>, Error> {
+        self.finish()?;
+        client.connection().await
+    }
+}
+
 impl Client {
     /// Reads the arguments of `open`, and the files that they name.
     pub(crate) fn parse(given: &mut Arguments) -> Result<Self, Error> {

@@ -249,3 +249,7 @@ impl From<entries::Error> for Error {
         Self::new("refused", code, &message).with(fields! { "key": key, "field": field })
     }
 }
+
+pub(crate) fn unknown(method: &str) -> Error {
+    Error::invalid(format!("there is no call '{method}' for this object"))
+}

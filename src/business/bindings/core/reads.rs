@@ -13,9 +13,8 @@ use consortium_client::{Bytes, Neighbours, Page};
 use consortium_engine_client::unstable::may_have_confidential_spaces;
 
 use crate::arguments::Arguments;
-use crate::calls::unknown;
 use crate::client::{Client, Connection};
-use crate::error::Error;
+use crate::error::{Error, unknown};
 use crate::process::PerProcess;
 use crate::results;
 use crate::value::{Handle, Value, map};

@@ -322,7 +322,11 @@ fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
     } else {
         entry.state()
     };
-    let value = remembered(entry).filter(|_| !is_encrypted);
+    let value = if is_encrypted {
+        None
+    } else {
+        remembered(entry)
+    };
 
     vec![
         entry.key.to_vec(),

@@ -178,7 +178,10 @@ pub(crate) fn stored(entry: &Entry) -> Option<&Bytes> {
 /// Returns the value of `entry`, unless it has been forgotten.
 pub(crate) fn remembered(entry: &Entry) -> Option<&Bytes> {
     let version = entry.version.as_ref()?;
-    version.value.as_ref().filter(|_| !version.is_forgotten)
+    if version.is_forgotten {
+        return None;
+    }
+    version.value.as_ref()
 }
 
 fn value(entry: Option<&Entry>) -> String {

@@ -60,11 +60,14 @@ pub(super) fn routes() -> Vec<Route> {
             .parameters(&[IDEMPOTENCY_KEY])
             .body::<Json<api::Write>>(),
         Route::new(Method::POST, "/v1/spaces/{space}/erasures", erase)
-            .named("erase", "Erase the personal data in all versions of a record")
+            .named(
+                "erase",
+                "Erase the personal data in all versions of a record",
+            )
             .explained(
-                "This needs the rights to write and to approve, and cannot be undone. If the record \
-                 has another version, the response is 409 `changed`, so repeating the request is \
-                 harmless.",
+                "This needs the rights to write and to approve, and cannot be undone. If the \
+                 record has another version, the response is 409 `changed`, so repeating the \
+                 request is harmless.",
             )
             .parameters(&[SPACE])
             .body::<Json<api::Erasure>>(),

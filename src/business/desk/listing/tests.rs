@@ -382,7 +382,10 @@ fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
     let rows = Vec::from_iter(table.rows(Default::default()).cloned());
     let gaps = [Gap::new(Lack::Closed, "2026 is closed".into())];
     let mut columns = workbook::columns_named(&[], view).unwrap();
-    let is_shown = |column: &ListColumn<'_>| !matches!(column, ListColumn::Field(field) if ["sent", "is_paid"].contains(&&*field.name));
+    let is_shown = |column: &ListColumn<'_>| {
+        let hidden = ["sent", "is_paid"];
+        !matches!(column, ListColumn::Field(field) if hidden.contains(&&*field.name))
+    };
     columns.retain(is_shown);
     let file = workbook::write(book, view, columns, &Zone::default(), &rows, &gaps).unwrap();
     let sheets = Xlsx::new(Cursor::new(file)).unwrap().worksheets();

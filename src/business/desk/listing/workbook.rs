@@ -21,8 +21,8 @@ use crate::spaces::{Book, text_of};
 use crate::totals::Lacks;
 
 impl Desk {
-    /// Returns all rows of `selection` with the fields in `columns`, or with all if it is empty. The
-    /// first sheet of a partial workbook says what the others lack.
+    /// Returns all rows of `selection` with the fields in `columns`, or with all if it is empty.
+    /// The first sheet of a partial workbook says what the others lack.
     pub(crate) fn workbook(
         &self,
         caller: &Caller,

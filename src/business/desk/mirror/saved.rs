@@ -1,8 +1,8 @@
 //! The file from which a desk resumes its copy after a restart.
 //!
 //! It is only a cache, so a file that does not open is ignored. It is separate from the desk's
-//! other state, which must not wait for its large writes or be lost with it. The [`Store`] encrypts it
-//! as one value.
+//! other state, which must not wait for its large writes or be lost with it. The [`Store`] encrypts
+//! it as one value.
 //!
 //! Invariants:
 //! - The file has no value that can be erased, and no hidden name that is erased with one.

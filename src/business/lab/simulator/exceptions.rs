@@ -59,7 +59,7 @@ const EXCEPTIONS: &[Exception] = &[
         reason: Reason::Fault {
             cause: "A desk plans a write with the rulebook of its copy, which may just have been \
                     replaced, and the client then refuses the plan.",
-            remedy: "The desk confirms its rulebook before each write, at the cost of a round trip.",
+            remedy: "The desk confirms its rulebook before each write, which costs a round trip.",
         },
     },
     Exception {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::read::{Cursor, check_end, cursor_over};
+use consortium_blocks::quota::UNNAMED;
 use consortium_confidential::PRIVATE;
 
 use super::declared_fields::{DeclaredFields, count};
@@ -17,7 +18,7 @@ use super::forgettable::digest_in;
 use super::form::{FormError, copy, require};
 use super::private_fields::{PARTS_FIELD, is_for_fields};
 use super::protections::Protection;
-use super::space::PREFIX;
+use super::space::{PREFIX, Space, Who};
 use super::table_keys::{is_private_table, is_reserved};
 use super::totals::{Measure, TOTALS_MAX, Total};
 
@@ -65,6 +66,19 @@ pub fn is_for_programs(key: &[u8]) -> bool {
 /// they hold the encrypted pieces of documents.
 pub(crate) fn is_for_documents(key: &[u8]) -> bool {
     key.split(|byte| *byte == b'/').nth(1) == Some(b"_documents")
+}
+
+/// Returns whether a vote on the data of `account` must leave a `space` that no rulebook has
+/// declared, from format 7. Its settings are then the only sign that other companies hold its
+/// records. Keys without a name are no company, so what they have written is always removed.
+pub fn is_held_by_others(space: &Space, account: &str) -> bool {
+    let is_account = |who: &Who| who.member() == Some(account);
+    let is_own = is_account(&space.owner) && space.rules.writers.iter().all(is_account);
+
+    // Confidential records have readers, and documents belong to the records of another space.
+    let may_serve_others =
+        space.prefix.starts_with(PRIVATE.as_bytes()) || is_for_documents(&space.prefix);
+    account != UNNAMED && (!is_own || may_serve_others)
 }
 
 /// Why a value must not be sent.

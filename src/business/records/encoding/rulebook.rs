@@ -154,8 +154,8 @@ impl RulebookProposal {
                 "each space must have a declaration",
             )?;
 
-            // Members cannot read such values, so the total would always be zero. Numbers are in the
-            // keys, and references from such a space prevent every deletion instead.
+            // Members cannot read such values, so the total would always be zero. Numbers are in
+            // the keys, and references from such a space prevent every deletion instead.
             for total in declarations.totals() {
                 let source = spaces.iter().find(|space| space.prefix == total.source);
                 let is_hidden =

@@ -12,11 +12,9 @@ use consortium_application::map::KEY;
 use consortium_application::read::{Bound, Cursor, ReadError, check_end, cursor_over, unknown};
 use consortium_blocks::quota::UNNAMED;
 use consortium_blocks::{Signer, is_name};
-use consortium_confidential::PRIVATE;
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use super::declarations::is_for_documents;
 use super::form::{FormError, read_flag, require};
 
 /// The maximum number of writers of one space.
@@ -349,19 +347,6 @@ pub struct Space {
     pub owner: Who,
     /// The rules for the entries under the prefix.
     pub rules: Rules,
-}
-
-/// Returns whether a vote on the data of `account` must leave a `space` that no rulebook has
-/// declared, from format 7. Its settings are then the only sign that other companies hold its
-/// records. Keys without a name are no company, so what they have written is always removed.
-pub fn is_held_by_others(space: &Space, account: &str) -> bool {
-    let is_account = |who: &Who| who.member() == Some(account);
-    let is_own = is_account(&space.owner) && space.rules.writers.iter().all(is_account);
-
-    // Confidential records have readers, and documents belong to the records of another space.
-    let may_serve_others =
-        space.prefix.starts_with(PRIVATE.as_bytes()) || is_for_documents(&space.prefix);
-    account != UNNAMED && (!is_own || may_serve_others)
 }
 
 impl Space {

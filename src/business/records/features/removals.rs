@@ -25,6 +25,7 @@ use consortium_blocks::quota::UNNAMED;
 
 use super::totals::removal_work;
 use super::{closer, confidential, rules};
+use crate::encoding::declarations::is_held_by_others;
 use crate::encoding::paid::{PAID_KINDS, Paid, Stamp};
 use crate::encoding::private_fields::{is_for_fields, record_of_part};
 use crate::encoding::rows::{
@@ -32,7 +33,7 @@ use crate::encoding::rows::{
     WRITE_TIME,
 };
 use crate::encoding::rulebook::{RULEBOOK_PARTIES, RulebookParties, is_rulebook_history};
-use crate::encoding::space::{Space, is_held_by_others};
+use crate::encoding::space::Space;
 use crate::encoding::totals::is_total_key;
 use crate::state::draft::Draft;
 use crate::state::removals::{Kind, Removals, claim_body, is_evicted, read_claim};

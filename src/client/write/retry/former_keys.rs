@@ -8,8 +8,8 @@
 //!
 //! The list has no proof. A member that added a key of its own could have a write skipped, and one
 //! that left a key out could have it executed twice. The client therefore asks until 2f + 1 members
-//! agree, and believes what f + 1 say. A refusal or an invalid response is no answer, and without an
-//! answer the write is not signed.
+//! agree, and believes what f + 1 say. A refusal or an invalid response is no answer, and without
+//! an answer the write is not signed.
 //!
 //! If the first attempt cannot be proved, as after pruning or a restore, the client asks about its
 //! own operation with a probe that has the former key's sequence number.

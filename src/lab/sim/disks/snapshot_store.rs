@@ -1,4 +1,4 @@
-//! The simulated files with a member's snapshots, its chain of views and the progress of a bootstrap.
+//! The simulated files with a member's snapshots, its chain of views and its bootstrap's progress.
 //!
 //! Data that the real store writes atomically is durable here as soon as it is written, but fetched
 //! segments are durable only after a sync. What is stored and deleted is decided in `host`.

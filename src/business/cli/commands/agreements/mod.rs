@@ -201,7 +201,7 @@ async fn print(common: &Common, args: &ShowArgs) -> Result<(), Failure> {
                 if args.proof.is_some() =>
             {
                 say(
-                    "note: the terms are not decrypted, because one of their values has been erased",
+                    "note: the terms are not decrypted, because one of their values was erased",
                 );
                 agreement.clone()
             }

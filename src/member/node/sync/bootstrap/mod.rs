@@ -4,8 +4,8 @@
 //! checkpoint's proof go to the snapshot store. Meanwhile the member serves other new members.
 //!
 //! The directory `bootstrap/` has three main files. `wanted` contains our own height and exists
-//! until the bootstrap is complete. `target` describes the snapshot being fetched. `anchor` identifies
-//! the recent block that our chain must reach.
+//! until the bootstrap is complete. `target` describes the snapshot being fetched. `anchor`
+//! identifies the recent block that our chain must reach.
 
 mod files;
 mod pack_flusher;
