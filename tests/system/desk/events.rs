@@ -106,12 +106,17 @@ async fn a_draft_outlasts_a_refusal_but_not_an_erasure_or_a_sign_out() {
     world.run("alice", "forget visits/1 --as alice");
     let shown = director.until(&path_of(&draft), "/terms", json!([])).await;
     assert!(!shown.to_string().contains("erasable"), "{shown}");
-    assert_eq!(
-        problem(director.decide(&draft["id"], "accept").await),
-        "rejected"
-    );
-    let inbox = director.get("/v1/inbox").await.unwrap();
-    assert_eq!(inbox["agreements"][0]["may_decide"], false, "{inbox}");
+    assert_eq!(shown["may_decide"], false, "{shown}");
+
+    // It is refused at once, and ends within seconds. Its title could quote the erased value.
+    let refusal = problem(director.decide(&draft["id"], "accept").await);
+    assert!(refusal == "rejected" || refusal == "closed", "{refusal}");
+    let inbox = clerk
+        .until("/v1/inbox", "/ended/0/ending", "erased".into())
+        .await;
+    assert_eq!(inbox["ended"][0]["key"], "1", "{inbox}");
+    let shown = director.get(&path_of(&draft)).await.unwrap();
+    assert!(!json!([inbox, shown]).to_string().contains("Pallet"));
 
     let refill = |guest: &str| {
         json!({

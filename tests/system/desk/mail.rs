@@ -312,8 +312,12 @@ async fn tokens_are_renewed_and_stay_out_of_the_log(world: &World) {
     erp.write(&bill("delayed")).await.unwrap();
     until_metric(&erp, "problem{check=\"mail\"} 1").await;
 
+    until_logged(world, "client_secret=***");
     log += &read("alice/desk.log");
-    let secrets = ["a wrong secret", "the secret", &refresh_token];
+    for line in log.lines().filter(|line| line.contains("it has responded")) {
+        assert!(!line.contains("without a proxy"), "{line}");
+    }
+    let secrets = ["a wrong secret", "the secret", "the+secret", &refresh_token];
     for secret in tokens.lines().chain(old_tokens.lines()).chain(secrets) {
         assert!(!log.contains(secret), "{log}");
     }

@@ -63,7 +63,8 @@ class TokenMailboxes(Mailboxes):
             return AuthResult(success=True)
         # Gmail waits for an empty line before it refuses a token.
         await server.challenge_auth('{"status":"401"}')
-        return AuthResult(success=False, handled=False)
+        quoted = f"535 5.7.8 credentials invalid: {token}"
+        return AuthResult(success=False, handled=False, message=quoted)
 
 
 async def serve(is_implicit: bool, issuer: str | None) -> None:

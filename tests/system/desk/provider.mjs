@@ -5,7 +5,7 @@
 // ends. With the argument `in-token`, the ID token has the person's details, and the client's
 // secret belongs in the request's body. Otherwise only the endpoint for user information has them.
 // Its tokens deviate from the usual ones in the ways of some well-known providers.
-// After a request for `/outage`, its token endpoint fails while all others still work.
+// After a request for `/outage`, only its token endpoint fails, and quotes the request.
 // A request for `/move/NAME/GROUP` puts a person into only that group.
 // The response to `/logout/TYPE` is a logout token with that type in its header.
 // The response to `/consent` is a refresh token for the scope `mail`. Access tokens for that scope
@@ -81,7 +81,7 @@ const server = createServer(async (request, response) => {
   } else if (request.url === "/consent") {
     response.end(await refreshToken(await started));
   } else if (hasOutage && request.url === "/token") {
-    response.writeHead(503).end("down");
+    request.pipe(response.writeHead(503));
   } else {
     (await started).callback()(request, response);
   }

@@ -40,7 +40,7 @@ pub(super) const DECIDED_RETENTION: Duration = Duration::from_secs(14 * 86_400);
 /// How many versions of a draft's record are searched for an erasure.
 const SEARCHED_VERSIONS_MAX: u16 = 100;
 
-const ERASED: &str = "a record of this draft may have been erased since, so reject the draft";
+const ERASED: &str = "a record of this draft may have been erased since, so make a new draft";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Draft {
@@ -65,7 +65,7 @@ pub(crate) struct Draft {
     /// The records for which it may have erasable values, as they were when it was made.
     #[serde(default)]
     pub(crate) erasable: Vec<Seen>,
-    /// Whether its terms have been deleted. `operation` then only names the spaces.
+    /// Whether its terms and title have been deleted. `operation` then only names the spaces.
     #[serde(default)]
     pub(crate) is_purged: bool,
 }
@@ -99,6 +99,8 @@ pub(crate) enum Stage {
     Rejected,
     /// Its author has rejected it.
     Withdrawn,
+    /// It has lost its terms before anybody decided on it.
+    Erased,
     /// It may have been signed, for example by another desk, so it must never be sent again.
     Unknown,
 }
@@ -157,9 +159,8 @@ impl Case {
     pub(crate) fn state(&self) -> State {
         let stage = self.draft.as_ref().map(|draft| &draft.stage);
         match (stage, self.sealed.state_at(self.now_s * 1_000_000)) {
-            (Some(Stage::Rejected | Stage::Withdrawn), _) | (_, AgreementState::Rejected) => {
-                State::Rejected
-            }
+            (Some(Stage::Rejected | Stage::Withdrawn | Stage::Erased), _)
+            | (_, AgreementState::Rejected) => State::Rejected,
             (Some(Stage::Written), _) | (_, AgreementState::Executed) => State::Executed,
             (Some(_), AgreementState::Open) => State::Draft,
             (None, AgreementState::Open) => State::Open,
@@ -168,10 +169,12 @@ impl Case {
     }
 
     pub(super) fn ending(&self) -> Option<Ending> {
+        let stage = self.draft.as_ref().map(|draft| &draft.stage);
         match self.state() {
             State::Draft | State::Open => None,
             State::Executed => Some(Ending::Executed),
             State::Expired => Some(Ending::Expired),
+            State::Rejected if stage == Some(&Stage::Erased) => Some(Ending::Erased),
             State::Rejected if self.is_withdrawn() => Some(Ending::Withdrawn),
             State::Rejected => Some(Ending::Rejected),
         }
@@ -224,7 +227,8 @@ impl Desk {
                 | Stage::Sending { .. }
                 | Stage::Written
                 | Stage::Rejected
-                | Stage::Withdrawn => {
+                | Stage::Withdrawn
+                | Stage::Erased => {
                     let mut case = self.case_of_draft(draft, book)?;
                     Box::pin(self.hide_if_erased(&mut case, book)).await?;
                     return Ok(Some(case));
@@ -454,7 +458,7 @@ impl Desk {
             // The terms may have a value that is erased later.
             Stage::Sent { .. } | Stage::Unknown => decided.operation.clear(),
             Stage::Written => self.drop_terms(&mut decided)?,
-            Stage::Rejected | Stage::Withdrawn => {}
+            Stage::Rejected | Stage::Withdrawn | Stage::Erased => {}
         }
 
         store

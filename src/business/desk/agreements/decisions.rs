@@ -124,7 +124,7 @@ impl Desk {
 
         // A rejection has no room for a person on the ledger.
         tracing::info!(agreement = %id, person, "rejected an agreement");
-        self.note_ending(&case, ending, person, &book).await?;
+        self.note_ending(&case, ending, Some(person), &book).await?;
         Ok(decided(id, State::Rejected, 0))
     }
 

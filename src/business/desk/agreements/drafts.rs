@@ -280,7 +280,7 @@ impl Desk {
             }
             Ok(None) => {
                 let case = self.case_of_draft(draft.clone(), book)?;
-                self.note_ending(&case, Ending::Executed, &people, book)
+                self.note_ending(&case, Ending::Executed, Some(&people), book)
                     .await?;
                 (Stage::Written, decided(draft.id, State::Executed, 0))
             }

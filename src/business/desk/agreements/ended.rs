@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - A note has no value that can be erased, and names people only as the ledger does. Enforced by
-//!   `lasting_subject`.
+//!   `lasting_subject` and `lasting_title`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::case::{Case, DECIDED_RETENTION, RETENTION, may};
 use super::inbox::LOADS_AT_ONCE;
-use super::subject::Topic;
+use super::subject::{Topic, lasting_title};
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{Ended, Ending, Signer};
@@ -52,12 +52,12 @@ impl Desk {
         self.save_note(&id, &note).await
     }
 
-    /// Notes that `people` have just ended `case` at this desk.
+    /// Notes that `case` has just ended at this desk, and which `people` have ended it.
     pub(super) async fn note_ending(
         &self,
         case: &Case,
         ending: Ending,
-        people: &str,
+        people: Option<&str>,
         book: &Book,
     ) -> Result<(), Problem> {
         let id = case.sealed.id;
@@ -65,12 +65,12 @@ impl Desk {
         let author = known.map_or_else(|| self.author_of(&case.sealed), |note| note.author);
 
         let mut note = self.open_note(author);
-        let closed_by = Signer {
+        let closed_by = people.map(|people| Signer {
             name: self.signer.clone(),
             person: Some(people.to_owned()),
             person_name: None,
-        };
-        self.end(&mut note, case, ending, Some(closed_by), book);
+        });
+        self.end(&mut note, case, ending, closed_by, book);
         self.save_note(&id, &note).await
     }
 
@@ -210,7 +210,7 @@ impl Desk {
             ending,
             ended: time::write(note.time_s * 1_000_000),
             closed_by: by,
-            title: case.sealed.title().map(str::to_owned),
+            title: lasting_title(case, book),
             subject: topic.lasting_subject(&self.mirror, book),
             is_private: case.draft.is_some() || topic.is_key_private,
             is_own: false,

@@ -1,4 +1,4 @@
-//! Deletes the terms of the drafts whose records may have been erased.
+//! Ends the drafts whose records may have been erased, and deletes their terms and titles.
 //!
 //! Hiding them would leave the values in the desk's store, and would depend on traces of the
 //! erasure that a closing, a new rulebook or a removal of data can take away. The values go even if
@@ -13,6 +13,7 @@ use consortium_records::{Operation, Transaction};
 use tokio::time::sleep;
 
 use super::case::{Draft, Stage};
+use crate::api::Ending;
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::store::Shelf;
@@ -70,7 +71,8 @@ impl Desk {
             return Ok(());
         };
 
-        if draft.is_purged || matches!(draft.stage, Stage::Sent { .. } | Stage::Unknown) {
+        let is_done = draft.is_purged && draft.stage != Stage::Waiting;
+        if is_done || matches!(draft.stage, Stage::Sent { .. } | Stage::Unknown) {
             return Ok(());
         }
 
@@ -90,15 +92,25 @@ impl Desk {
             draft.stage = Stage::Waiting;
         }
 
-        self.drop_terms(&mut draft)?;
-        self.save_draft(&draft).await
+        if !draft.is_purged {
+            self.drop_terms(&mut draft)?;
+            self.save_draft(&draft).await?;
+        }
+        if !case.is_undecided() {
+            return Ok(());
+        }
+
+        self.require_unsent(&draft).await?;
+        draft.stage = Stage::Erased;
+        self.save_draft(&draft).await?;
+        self.note_ending(&case, Ending::Erased, None, &book).await
     }
 
     pub(super) fn drop_terms(&self, draft: &mut Draft) -> Result<(), Problem> {
         let book = self.mirror.book();
         let case = self.case_of_draft(draft.clone(), &book)?;
 
-        // The spaces must stay known, because they decide who may see and reject the draft.
+        // The spaces must stay known, because they decide who may see the draft.
         let mut prefixes = BTreeSet::new();
         for (key, _) in &case.sealed.outline().changes {
             let space = book.space_of(key);
@@ -110,10 +122,7 @@ impl Desk {
         }
 
         let old = draft.proposal()?;
-        let mut proposal = proposal_of(only(stub), old.parties, old.seconds);
-        if let Some(title) = case.sealed.title() {
-            proposal = proposal.with_title(title).map_err(Problem::internal)?;
-        }
+        let proposal = proposal_of(only(stub), old.parties, old.seconds);
         draft.operation = hex::encode(encode(&Operation::Propose(proposal))?);
         draft.erasable.clear();
         draft.is_purged = true;

@@ -64,7 +64,9 @@ impl Topic {
         };
         let fields = value.as_deref().and_then(Json::parse).unwrap_or_default();
         topic.stated.space = Some(space.name.clone());
-        topic.stated.key = Some(book.short_key(&future_key(space, key, &fields)));
+        // A draft that has lost its terms names only the space.
+        let short_key = book.short_key(&future_key(space, key, &fields));
+        topic.stated.key = (!short_key.is_empty()).then_some(short_key);
         topic.is_key_private = space.hides_keys;
         topic.is_key_erasable = space.hides_keys && space.settings.is_forgettable;
 
@@ -104,6 +106,19 @@ impl Topic {
         }
         subject
     }
+}
+
+/// Returns the title, unless it is a draft's and could quote a value that can be erased. That of an
+/// agreement stays on the ledger anyway.
+pub(super) fn lasting_title(case: &Case, book: &Book) -> Option<String> {
+    let is_erasable = |space: &Space| {
+        space.settings.is_forgettable || space.fields.iter().any(|field| field.is_erasable)
+    };
+    let mut spaces = case.spaces.iter().map(|name| book.named(name));
+    if case.draft.is_some() && spaces.any(|space| space.is_none_or(is_erasable)) {
+        return None;
+    }
+    case.sealed.title().map(str::to_owned)
 }
 
 /// Returns as much of a new record's key as is known.

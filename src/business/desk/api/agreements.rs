@@ -61,13 +61,15 @@ pub(crate) enum AgreementState {
     Expired,
 }
 
-/// Why an agreement or a draft has ended. The state `rejected` covers `withdrawn` too.
+/// Why an agreement or a draft has ended. The state `rejected` covers `withdrawn` too, and
+/// `erased`, which ends a draft when one of its records may have been erased.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ending {
     Executed,
     Rejected,
     Withdrawn,
+    Erased,
     Expired,
 }
 
@@ -77,12 +79,13 @@ impl Ending {
             Self::Executed => "executed",
             Self::Rejected => "rejected",
             Self::Withdrawn => "withdrawn",
+            Self::Erased => "ended by an erasure",
             Self::Expired => "expired",
         }
     }
 }
 
-/// An agreement or a draft that has ended. It omits a key or an amount that can be erased.
+/// An agreement or a draft that has ended. It omits what an erasure could concern.
 #[skip_serializing_none]
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Ended {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use consortium_util::text_file;
 use hyper::Request;
+use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::AsyncSmtpConnection;
 use lettre::transport::smtp::commands::Auth;
@@ -17,7 +18,7 @@ use tokio::time::Instant;
 
 use super::settings::OauthConfig;
 use super::smtp::Failure;
-use crate::access::provider::transport::{Transport, refusal};
+use crate::access::provider::transport::{Transport, refusal, without_secrets};
 
 /// A token is renewed halfway through its lifetime, and at least this often.
 const USE_TIME_MAX: Duration = Duration::from_hours(1);
@@ -29,6 +30,14 @@ pub(super) struct Oauth<'a> {
     transport: Transport,
     /// The token that the mail server has last accepted.
     token: Mutex<Option<Token>>,
+}
+
+/// The reason names the way to the provider, which can differ from that to the mail server.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot get a token from {url}: {reason}")]
+pub(super) struct NoToken {
+    url: String,
+    reason: String,
 }
 
 struct Token {
@@ -53,19 +62,25 @@ impl<'a> Oauth<'a> {
         let mut accepted = self.token.lock().await;
         let token = match accepted.take() {
             Some(token) if Instant::now() < token.renewal => token,
-            Some(_) | None => self.request_token().await.map_err(|reason| {
-                format!(
-                    "cannot get a token from {}: {reason}",
-                    self.config.token_url
-                )
+            Some(_) | None => self.request_token().await.map_err(|reason| NoToken {
+                url: self.config.token_url.to_string(),
+                reason,
             })?,
         };
 
         let login = Credentials::new(user.to_owned(), token.secret.clone());
         let command = Auth::new(Mechanism::Xoauth2, login, None)?;
-        if smtp.command(command).await?.has_code(CHALLENGE) {
+        let line = command.to_string();
+        let encoded = line.split_whitespace().last().unwrap_or_default();
+        let hide = |error: SmtpError| without_secrets(error.to_string(), &[encoded, &token.secret]);
+        if smtp
+            .command(command)
+            .await
+            .map_err(hide)?
+            .has_code(CHALLENGE)
+        {
             // Google refuses a token with a challenge, and gives the reason after an empty line.
-            smtp.command("\r\n").await?;
+            smtp.command("\r\n").await.map_err(hide)?;
             return Err("the server has not accepted the token".into());
         }
         *accepted = Some(token);
@@ -74,22 +89,25 @@ impl<'a> Oauth<'a> {
 
     async fn request_token(&self) -> Result<Token, String> {
         let config = self.config;
+        let client_secret = read_secret(&config.client_secret_file)?;
+        let mut refresh_token = String::new();
         let mut form = vec![
-            ("client_id", config.client_id.clone()),
-            ("client_secret", read_secret(&config.client_secret_file)?),
+            ("client_id", config.client_id.as_str()),
+            ("client_secret", &client_secret),
         ];
-        form.extend(config.scope.clone().map(|scope| ("scope", scope)));
+        form.extend(config.scope.as_deref().map(|scope| ("scope", scope)));
         if let Some(file) = &config.refresh_token_file {
-            form.push(("grant_type", "refresh_token".into()));
-            form.push(("refresh_token", read_secret(file)?));
+            refresh_token = read_secret(file)?;
+            form.push(("grant_type", "refresh_token"));
+            form.push(("refresh_token", &refresh_token));
         } else {
-            form.push(("grant_type", "client_credentials".into()));
+            form.push(("grant_type", "client_credentials"));
         }
 
         let request = Request::post(config.token_url.as_str());
         let response = self.transport.send_form(request, &form).await?;
         if !response.status().is_success() {
-            return Err(refusal(&response));
+            return Err(refusal(&response, &[&client_secret, &refresh_token]));
         }
 
         // No error may quote this body.

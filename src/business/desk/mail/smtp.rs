@@ -18,8 +18,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, join, split};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::oauth::{Oauth, read_secret};
+use super::oauth::{NoToken, Oauth, read_secret};
 use super::settings::{MailConfig, Tls};
+use crate::access::provider::transport::without_secrets;
 
 pub(super) const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
 /// A server may scan a message before it responds, and giving up early would send it twice. This is
@@ -64,6 +65,7 @@ impl<'a> Server<'a> {
     pub(super) async fn connect(&self) -> Result<Connection, String> {
         let error = match timeout(RESPONSE_TIME_MAX, Box::pin(self.sign_in())).await {
             Ok(Ok(smtp)) => return Ok(Connection(smtp)),
+            Ok(Err(error)) if error.is::<NoToken>() => return Err(error.to_string()),
             Ok(Err(error)) => error,
             Err(_) => "no response, so check the port and `tls`".into(),
         };
@@ -131,8 +133,10 @@ impl<'a> Server<'a> {
         if let Some(oauth) = &self.oauth {
             oauth.authenticate(&mut smtp, user).await?;
         } else if let Some(path) = &self.config.password_file {
-            let login = Credentials::new(user.to_owned(), read_secret(path)?);
-            smtp.auth(DEFAULT_MECHANISMS, &login).await?;
+            let password = read_secret(path)?;
+            let login = Credentials::new(user.to_owned(), password.clone());
+            let response = smtp.auth(DEFAULT_MECHANISMS, &login).await;
+            response.map_err(|error| without_secrets(error.to_string(), &[&password]))?;
         }
 
         let sender = self.config.from.email.clone();

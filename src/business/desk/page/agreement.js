@@ -28,6 +28,7 @@ export const STATES = {
   executed: ["good", "In effect"],
   rejected: ["bad", "Rejected"],
   withdrawn: ["plain", "Withdrawn"],
+  erased: ["plain", "Ended by an erasure"],
   expired: ["plain", "Expired"],
 };
 const CONDITIONS_UNFOLDED_MAX = 3;
@@ -73,6 +74,7 @@ function standing(it) {
       if (it.parties.length === 0) return "It was approved, and the changes took effect.";
       return "All parties have accepted, and the changes took effect.";
     case "rejected": {
+      if (it.ending === "erased") return "Its record may have been erased, so make a new draft.";
       const by = it.closed_by && [" by ", signer(it.closed_by)];
       return el("span", {}, `It was ${it.ending}`, by, ", so nothing changed.");
     }

@@ -170,7 +170,7 @@
  */
 /** @typedef {{is_accepted: boolean, problem?: Problem, keys: string[], filled?: Values[]}} Trial */
 /** @typedef {"draft" | "open" | "executed" | "rejected" | "expired"} State */
-/** @typedef {"executed" | "rejected" | "withdrawn" | "expired"} Ending */
+/** @typedef {"executed" | "rejected" | "withdrawn" | "erased" | "expired"} Ending */
 /** @typedef {{id: string, state: State, approvals_missing: number}} Decided */
 /**
  * @typedef {object} AgreementSummary

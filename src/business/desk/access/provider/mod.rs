@@ -322,7 +322,7 @@ impl Provider {
             .map_err(causes)?;
         let response = self.transport.send(request).await.map_err(causes)?;
         if response.status() != StatusCode::OK {
-            return Err(refusal(&response));
+            return Err(refusal(&response, &[&tokens.access_token]));
         }
 
         // The response is either plain JSON or a signed token.
@@ -355,8 +355,10 @@ impl Provider {
             // Only the status tells that Auth0 has refused the secret.
             _ => status == StatusCode::UNAUTHORIZED || status.is_server_error(),
         };
+        let secret = self.secret().ok().flatten().unwrap_or_default();
+        let header = basic_credentials(&self.config.client_id, &secret);
         Err(ExchangeError {
-            reason: refusal(&response),
+            reason: refusal(&response, &[&header, &secret]),
             is_client_refused: body["error"] == "invalid_client",
             is_general,
         })

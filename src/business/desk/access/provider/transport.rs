@@ -73,10 +73,24 @@ impl<'c> AsyncHttpClient<'c> for Transport {
     }
 }
 
-/// Describes a response with an error status.
-pub(crate) fn refusal(response: &HttpResponse) -> String {
-    let text = String::from_utf8_lossy(response.body());
+/// Describes a response with an error status, to a request that had these `secrets`.
+pub(crate) fn refusal(response: &HttpResponse, secrets: &[&str]) -> String {
+    // Writing JSON again undoes the optional escapes that could disguise a secret.
+    let text = match serde_json::from_slice::<serde_json::Value>(response.body()) {
+        Ok(json) => json.to_string(),
+        Err(_) => String::from_utf8_lossy(response.body()).into_owned(),
+    };
+    let text = without_secrets(text, secrets);
     format!("it has responded with {}: {text:.300}", response.status())
+}
+
+/// Prepares a server's response for the log, because some servers quote what they refuse.
+pub(crate) fn without_secrets(mut text: String, secrets: &[&str]) -> String {
+    for &secret in secrets.iter().filter(|secret| !secret.is_empty()) {
+        let encoded = String::from_iter(form_urlencoded::byte_serialize(secret.as_bytes()));
+        text = text.replace(secret, "***").replace(&encoded, "***");
+    }
+    text
 }
 
 pub(super) fn causes(error: impl Error) -> String {
