@@ -9,7 +9,6 @@ use crate::column::Kind;
 use crate::error::{Error, Problem, shown};
 use crate::options::Options;
 use crate::reader::{Entry, Outcome};
-use crate::row::field_name;
 use crate::{Zone, json, number};
 
 impl Options {
@@ -67,12 +66,6 @@ impl Options {
         self.field(name)
             .is_some_and(|field| field.derivation.is_some())
     }
-}
-
-/// Returns whether a heading means a field, so that `Due date` means `due_date` and `dueDate`.
-pub fn means(heading: &str, field: &str) -> bool {
-    let letters = |name: &str| field_name(name).replace([' ', '_', '-'], "");
-    letters(heading) == letters(field)
 }
 
 pub(crate) fn is_required(field: &Field) -> bool {

@@ -56,7 +56,6 @@ mod workbook;
 pub use self::cells::Writer;
 pub use self::column::Kind;
 pub use self::conventions::Conventions;
-pub use self::declared::means;
 pub use self::error::{Doubt, Error, Problem};
 pub use self::exact::{Json, is_numeric};
 pub use self::export::{
@@ -66,7 +65,7 @@ pub use self::export::{
 pub use self::json::{comparable, comparable_field, is_same_value};
 pub use self::layout::Layout;
 pub use self::locale::Locale;
-pub use self::notation::{Notation, Word};
+pub use self::notation::{Notation, Word, means};
 pub use self::options::{Options, Totals};
 pub use self::preview::Preview;
 pub use self::reader::{Entry, Reader};

@@ -13,6 +13,7 @@ use crate::export::{Edit, Export, FIELD};
 use crate::findings::Findings;
 use crate::header::Header;
 use crate::lines::Lines;
+use crate::notation::means;
 use crate::options::{KEY_JOINT, Options};
 use crate::preview::Preview;
 use crate::record::{self, Record};
@@ -128,7 +129,7 @@ impl<R: Read + Seek> Reader<R> {
 
         let mut all = Vec::from_iter(names.iter().copied().map(str::to_owned));
         for (old, new) in &options.renamed {
-            let is_key = |name: &&str| declared::means(name, old) || declared::means(name, new);
+            let is_key = |name: &&str| means(name, old) || means(name, new);
             if names.iter().any(is_key) {
                 all.extend([old.clone(), new.clone()]);
             }

@@ -19,6 +19,7 @@ pub use self::search::Word;
 use crate::conventions::Conventions;
 use crate::date::Order;
 use crate::number::written_out;
+use crate::row::field_name;
 use crate::{Locale, Zone};
 
 /// How one reader or one file writes values.
@@ -147,12 +148,17 @@ pub(crate) fn heading_of(field: &Field) -> String {
     }
 }
 
+/// Returns whether a heading means a field, so that `Due date` means `due_date` and `dueDate`.
+pub fn means(heading: &str, field: &str) -> bool {
+    letters(heading) == letters(field)
+}
+
+fn letters(name: &str) -> String {
+    field_name(name).replace([' ', '_', '-'], "")
+}
+
 /// Returns the one field that has `heading` as its name or its label, with or without its unit.
 pub(crate) fn find_field<'a>(fields: &'a [Field], heading: &str) -> Option<&'a Field> {
-    let letters = |text: &str| {
-        let is_ignored = |c: char| c.is_whitespace() || "_-".contains(c);
-        text.to_lowercase().replace(is_ignored, "")
-    };
     let wanted = letters(heading);
     let exact = heading.trim().replace(' ', "_");
 
