@@ -93,7 +93,14 @@ impl<R: Read + Seek> Reader<R> {
             ordinary.columns.check(&table.header, &options)?;
             ordinary.findings.check(&ordinary.columns)?;
             ordinary.constants = columns::constants(&options)?;
-            notes.extend(ordinary.note_on_times(&options));
+
+            let mut columns = ordinary.columns.all.iter().zip(&ordinary.findings.evidence);
+            let assumes_utc = columns.any(|(column, evidence)| {
+                column.is_field() && column.kind == Kind::Date && evidence.assumes_utc
+            });
+            if assumes_utc && options.utc_offset.is_none() {
+                notes.push("times are read as UTC, because no other zone is given".into());
+            }
         }
         Ok(Self {
             format: Some(format),
@@ -217,18 +224,6 @@ impl Ordinary {
             findings,
             record: options.layout.lines.is_some().then(Record::default),
         }
-    }
-
-    fn note_on_times(&self, options: &Options) -> Option<String> {
-        let mut columns = self.columns.all.iter().zip(&self.findings.evidence);
-        let assumes_utc = columns.any(|(column, evidence)| {
-            column.is_field() && column.kind == Kind::Date && evidence.assumes_utc
-        });
-        if !assumes_utc || options.utc_offset.is_some() {
-            return None;
-        }
-
-        Some("times are read as UTC, because no other zone is given".into())
     }
 
     /// Converts `row`, unless it is skipped or becomes a line.

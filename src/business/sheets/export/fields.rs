@@ -209,7 +209,14 @@ impl Listing {
             return Ok(None);
         }
 
-        let name = self.name(row);
+        let cell = row.cell(self.key_index);
+        let is_field = self.fields.values().any(|index| *index == self.key_index);
+        let name = match cell.strip_prefix(JSON) {
+            Some(long) if is_field && number::is_digits(long) => long.into(),
+            Some(_) if is_field => Vec::new(),
+            Some(_) | None => recover(cell, self.separator),
+        };
+
         let space = options.space_of(&[options.prefix.as_bytes(), &name].concat());
         let fields = space.map_or(&[][..], |space| &space.fields);
         let value = self.value(row, fields);
@@ -241,20 +248,6 @@ impl Listing {
             .filter(|word| !word.starts_with('('));
         entry.hidden_fields = names.map(str::to_owned).collect();
         Ok(Some(entry))
-    }
-
-    /// Returns the key of the current row, without the prefix.
-    fn name(&self, row: &Row) -> Vec<u8> {
-        let cell = row.cell(self.key_index);
-        let is_field = self.fields.values().any(|index| *index == self.key_index);
-        if is_field && let Some(long) = cell.strip_prefix(JSON) {
-            return if number::is_digits(long) {
-                long.into()
-            } else {
-                Vec::new()
-            };
-        }
-        recover(cell, self.separator)
     }
 
     /// Returns the version of `key` that the current row was exported from, or `None` if the row is
