@@ -145,8 +145,14 @@ impl Importer<'_> {
             let outcome = match self.rejection_of(&operation, step).await {
                 Ok(Some(outcome)) => outcome,
                 Ok(None) => {
-                    part.iter_mut()
-                        .for_each(|row| row.result = Some(row.success()));
+                    for row in part {
+                        let is_new = row.plan.version() == Some(0);
+                        row.result = Some(if is_new {
+                            Verdict::Create
+                        } else {
+                            Verdict::Replace
+                        });
+                    }
                     continue;
                 }
                 Err(error) => {
@@ -268,13 +274,6 @@ impl Row {
             refusal: None,
             result: None,
         }
-    }
-
-    fn success(&self) -> Verdict {
-        if self.plan == (Plan::Write { version: 0 }) {
-            return Verdict::Create;
-        }
-        Verdict::Replace
     }
 
     fn into_verdict(self) -> (Entry, Verdict) {

@@ -275,11 +275,11 @@ fn filled_from(space: &Space, row: &[u8], record: &[u8]) -> Vec<u8> {
     };
 
     for (name, value) in fields_of(record).unwrap_or_default() {
-        let is_derived = space
+        if space
             .field(&name)
-            .is_some_and(|field| field.derivation.is_some());
-        if is_derived && !fields.contains_key(&name) {
-            fields.insert(name, value);
+            .is_some_and(|field| field.derivation.is_some())
+        {
+            fields.entry(name).or_insert(value);
         }
     }
     to_json(&fields)

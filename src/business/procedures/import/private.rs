@@ -17,21 +17,8 @@ use super::decision::{Fields, filled_fields, to_json};
 use super::plan::Found;
 use super::{Error, Judge};
 
-/// An upper bound on what one part adds to an operation, besides its fields, its group's name and
-/// two copies of its record's key. Its key appears twice and its reference once, each with the
-/// names of up to five companies, and the envelope adds 320 bytes.
-const PART_BYTES: usize = 1536;
-
 /// Whole records by their keys.
 pub(super) type Records = BTreeMap<Bytes, entries::Entry>;
-
-/// Returns an upper bound on the bytes that the parts of the record at `key` add to an operation.
-pub(super) fn overhead_bytes(space: &Space, key: &[u8]) -> usize {
-    let groups = space.groups.iter();
-    groups
-        .map(|group| PART_BYTES + group.name.len() + 2 * key.len())
-        .sum()
-}
 
 impl Judge {
     /// Returns the space of `key`, if that has private fields.

@@ -11,11 +11,15 @@ use consortium_sheets::{Entry, Reader};
 use super::keys::PrivateColumns;
 use super::sorter::Sorter;
 use super::spool::Spool;
-use super::{Error, Event, Importer, Numbering, Problem, private};
+use super::{Error, Event, Importer, Numbering, Problem};
 use crate::procedure::Reporter;
 
 /// What a row adds to an operation besides its key and value.
 const ROW_BYTES: usize = 32;
+/// An upper bound on what one part adds to an operation, besides its fields, its group's name and
+/// two copies of its record's key. Its key appears twice and its reference once, each with the
+/// names of up to five companies, and the envelope adds 320 bytes.
+const PART_BYTES: usize = 1536;
 
 /// The valid rows of the file.
 pub(super) struct Rows {
@@ -103,7 +107,9 @@ impl Importer<'_> {
 
             let mut placement = self.judge.entries.placement(&entry.key).await?;
             if let Some(space) = self.judge.private_space(&entry.key) {
-                placement.overhead_bytes += private::overhead_bytes(space, &entry.key);
+                for group in &space.groups {
+                    placement.overhead_bytes += PART_BYTES + group.name.len() + 2 * entry.key.len();
+                }
                 rows.parts_max = rows.parts_max.max(space.groups.len());
             }
             if plain_bytes(&entry) + placement.overhead_bytes > self.operation_bytes_max {
