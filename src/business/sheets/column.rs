@@ -149,19 +149,19 @@ impl Column {
         row.check_formula(self.index, &self.name)?;
         let cell = tidy(row.cell(self.index));
         let origin = row.origin(self.index);
-        let column = || self.name.clone();
+        let refuse = |doubt: Doubt| Err(doubt.about(&self.name, &cell));
 
         if cell.contains('\0') {
-            return Err(Problem::Control { column: column() });
+            return refuse(Doubt::Control);
         }
         if origin == Origin::DoubtfulZero && !self.is_confirmed {
-            return Err(Problem::DoubtfulZero { column: column() });
+            return refuse(Doubt::PlaceholderZero);
         }
 
         // Repeating an amount in each row would multiply it. Integers in the key are exempt.
         let is_amount = self.kind == Kind::Number || (self.kind == Kind::Integer && !self.is_key);
         if origin.is_merged() && is_amount {
-            return Err(Problem::MergedNumber { column: column() });
+            return refuse(Doubt::MergedNumber);
         }
 
         let is_confirmed_number = self.is_confirmed && self.kind == Kind::Number;
@@ -171,7 +171,7 @@ impl Column {
             !is_confirmed_number && number::is_rounded(&cell)
         };
         if is_rounded {
-            return Err(Doubt::Rounded.about(&self.name, &cell));
+            return refuse(Doubt::Rounded);
         }
 
         let label = row.labels.get(&self.index);

@@ -6,7 +6,7 @@
 use consortium_rulebook::{self as rulebook, Field, Form, KeyTemplate, Mismatch, Space};
 
 use crate::column::Kind;
-use crate::error::{Error, Problem, shown};
+use crate::error::{Doubt, Error, Problem, shown};
 use crate::options::Options;
 use crate::reader::{Entry, Outcome};
 use crate::{Zone, json, number};
@@ -97,11 +97,12 @@ pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
     };
 
     // Nobody could type such a key to read its entry again.
-    let has_control =
-        |field: &&str| text_of(field).is_some_and(|text| text.contains(char::is_control));
-    if let Some(field) = template.fields().find(has_control) {
-        let column = field.to_owned();
-        return Err(Problem::Control { column });
+    for field in template.fields() {
+        if let Some(text) = text_of(field)
+            && text.contains(char::is_control)
+        {
+            return Err(Doubt::Control.about(field, &text));
+        }
     }
 
     // If a field of the key is unusable, the check of the value finds it and says what it must be.

@@ -43,18 +43,6 @@ pub enum Problem {
         cell: String,
         doubt: Doubt,
     },
-    #[error("the formula in the column {} has not been calculated", shown(column))]
-    Uncalculated { column: String },
-    #[error(
-        "the number in the column {} is merged with the row above",
-        shown(column)
-    )]
-    MergedNumber { column: String },
-    #[error(
-        "the formula in the column {} may have 0 in place of its result",
-        shown(column)
-    )]
-    DoubtfulZero { column: String },
     #[error("the layout cannot be used: {reason}")]
     Layout { reason: String },
     #[error("the lines of the record are longer than 1 MiB together")]
@@ -104,8 +92,6 @@ pub enum Problem {
     WideRow { cells: usize, columns: usize },
     #[error("the row has no key in the column {}", shown(column))]
     NoKey { column: String },
-    #[error("the column {} contains a control character", shown(column))]
-    Control { column: String },
     #[error("this row may be a subtotal of other rows")]
     Subtotal { is_clear: bool },
     #[error(
@@ -163,6 +149,14 @@ pub enum Doubt {
     FloatKey,
     /// It is the error of a formula.
     FailedFormula,
+    /// It is a formula without a result.
+    Uncalculated,
+    /// It is a result that may only be a placeholder.
+    PlaceholderZero,
+    /// It is an amount that also belongs to the row above.
+    MergedNumber,
+    /// It has a control character.
+    Control,
 }
 
 impl Doubt {
@@ -195,6 +189,16 @@ impl Doubt {
             Self::Rounded => format!("{place} was rounded by a spreadsheet"),
             Self::FloatKey => format!("the key {place} is a whole number with a fraction"),
             Self::FailedFormula => format!("the column {heading} has the error {cell}"),
+            Self::Uncalculated => {
+                format!("the formula in the column {heading} has not been calculated")
+            }
+            Self::PlaceholderZero => {
+                format!("the formula in the column {heading} may have 0 in place of its result")
+            }
+            Self::MergedNumber => {
+                format!("the number in the column {heading} is merged with the row above")
+            }
+            Self::Control => format!("the column {heading} contains a control character"),
         }
     }
 }
@@ -211,13 +215,8 @@ impl Problem {
 
     /// Returns the name of the column, if one cell is at fault.
     pub(crate) fn column(&self) -> Option<&str> {
-        let (Self::Cell { column, .. }
-        | Self::Uncalculated { column }
-        | Self::DoubtfulZero { column }
-        | Self::MergedNumber { column }
-        | Self::NoKey { column }
-        | Self::Control { column }
-        | Self::Mismatch { column, .. }) = self
+        let (Self::Cell { column, .. } | Self::NoKey { column } | Self::Mismatch { column, .. }) =
+            self
         else {
             return None;
         };
@@ -319,12 +318,6 @@ impl Problem {
                 column,
                 Kind::Text,
             ),
-            Self::DoubtfulZero { column } => confirm(
-                &format!("{RECALCULATE}. If 0 is right"),
-                column,
-                Kind::Number,
-            ),
-            Self::Uncalculated { .. } => RECALCULATE.into(),
             Self::Cell { column, doubt, .. } => match doubt {
                 Doubt::FloatKey => confirm(
                     "remove the fraction. If it belongs to the key",
@@ -350,8 +343,8 @@ impl Problem {
                     "correct the cell, or say how the file writes numbers and dates",
                 ),
                 Doubt::ExportedNumber(_) => either(
-                    "write it without a separator of thousands, or give the --locale of the export. If \
-                     it is meant as text, put an apostrophe before it",
+                    "write it without a separator of thousands, or give the --locale of the \
+                     export. If it is meant as text, put an apostrophe before it",
                     "correct the cell, or say how the file writes numbers and dates",
                 ),
                 Doubt::Rounded => {
@@ -362,9 +355,15 @@ impl Problem {
                     "name the zone of the file's times, such as --utc-offset Europe/London",
                     "add an offset such as +01:00 to each time",
                 ),
-                Doubt::Needs(_) => CORRECT_ROW.into(),
+                Doubt::PlaceholderZero => confirm(
+                    &format!("{RECALCULATE}. If 0 is right"),
+                    column,
+                    Kind::Number,
+                ),
+                Doubt::Uncalculated => RECALCULATE.into(),
+                Doubt::MergedNumber => "unmerge the cells".into(),
+                Doubt::Needs(_) | Doubt::Control => CORRECT_ROW.into(),
             },
-            Self::MergedNumber { .. } => "unmerge the cells".into(),
             Self::Incomplete => either(
                 "remove the row, or export it again with --fields as a reader of its space",
                 "remove the row",
@@ -381,7 +380,6 @@ impl Problem {
             | Self::Mismatch { .. }
             | Self::ShortRow { .. }
             | Self::NoKey { .. }
-            | Self::Control { .. }
             | Self::Json { .. }
             | Self::TwoValues => CORRECT_ROW.into(),
         }

@@ -8,7 +8,7 @@ use serde_with::{Bytes, serde_as};
 use crate::column::Kind;
 use crate::columns::{self, Columns};
 use crate::declared;
-use crate::error::{Error, Problem};
+use crate::error::{Doubt, Error, Problem};
 use crate::export::{Edit, Export, FIELD};
 use crate::findings::Findings;
 use crate::header::Header;
@@ -263,13 +263,13 @@ impl Ordinary {
 pub(crate) fn joined_name(parts: Vec<(&str, String)>) -> Result<Vec<u8>, Problem> {
     let mut texts = Vec::new();
     for (column, part) in parts {
-        let column = || column.to_owned();
         if part.is_empty() {
-            return Err(Problem::NoKey { column: column() });
+            let column = column.to_owned();
+            return Err(Problem::NoKey { column });
         }
         // Nobody could type such a key to read its entry again.
         if part.contains(char::is_control) {
-            return Err(Problem::Control { column: column() });
+            return Err(Doubt::Control.about(column, &part));
         }
         texts.push(part);
     }

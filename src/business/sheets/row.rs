@@ -139,8 +139,7 @@ impl Row {
             return Err(Doubt::FailedFormula.about(column, self.cell(index)));
         }
         if origin == Origin::Uncalculated {
-            let column = column.to_owned();
-            return Err(Problem::Uncalculated { column });
+            return Err(Doubt::Uncalculated.about(column, self.cell(index)));
         }
         Ok(())
     }

@@ -363,8 +363,7 @@ impl Listing {
 /// Fails if an export that was saved as a workbook has lost the value of a cell.
 fn check_cell(row: &Row, index: usize, column: &str) -> Result<(), Problem> {
     if row.origin(index) == Origin::MergedNumber {
-        let column = column.to_owned();
-        return Err(Problem::MergedNumber { column });
+        return Err(Doubt::MergedNumber.about(column, row.cell(index)));
     }
     if row.origin(index) == Origin::LongNumber {
         return Err(Doubt::Rounded.about(column, row.cell(index)));
