@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::archive::Contents;
 use super::cell::Cell;
 use crate::row::Origin;
 
@@ -37,9 +36,13 @@ impl Formulas {
     }
 
     /// Returns the `cell` at `position`, with the origin that its formula gives it.
-    pub(super) fn mark(&self, position: (u32, u32), mut cell: Cell, contents: &Contents) -> Cell {
-        let is_calculated =
-            !contents.wants_calculation && self.calculated_columns.contains(&position.1);
+    pub(super) fn mark(
+        &self,
+        position: (u32, u32),
+        mut cell: Cell,
+        wants_calculation: bool,
+    ) -> Cell {
+        let is_calculated = !wants_calculation && self.calculated_columns.contains(&position.1);
         match self.origins.get(&position) {
             Some(Origin::Uncalculated) => return Cell::new("=", Origin::Uncalculated),
             Some(Origin::DoubtfulZero) if is_calculated => {}

@@ -118,9 +118,12 @@ fn unpack(
     rows: &mut dyn Write,
 ) -> Result<Vec<String>, Fault> {
     let mut zip = ZipArchive::new(&mut input).map_err(damaged)?;
-    let contents = archive::scan(&mut zip)?;
+    let archive::Contents {
+        has_hidden_cells,
+        wants_calculation,
+    } = archive::scan(&mut zip)?;
     let mut notes = Vec::new();
-    if contents.has_hidden_cells {
+    if has_hidden_cells {
         notes
             .push("the workbook has hidden rows or columns, which are read like the others".into());
     }
@@ -131,10 +134,10 @@ fn unpack(
     };
     if zip.index_for_name(ods::PART).is_some() {
         let content = zip.by_name(ods::PART).map_err(damaged)?;
-        ods::read(content, wanted, &contents, output, &mut notes)?;
+        ods::read(content, wanted, wants_calculation, output, &mut notes)?;
     } else {
         input.rewind().map_err(damaged)?;
-        xlsx::read(input, wanted, &contents, output, &mut notes)?;
+        xlsx::read(input, wanted, wants_calculation, output, &mut notes)?;
     }
     Ok(notes)
 }

@@ -11,7 +11,6 @@ use calamine::{Data, Dimensions};
 use quick_xml::escape::{resolve_xml_entity, unescape};
 use quick_xml::events::{BytesStart, Event};
 
-use super::archive::Contents;
 use super::cell::Cell;
 use super::formulas::Formulas;
 use super::sheet::{Builder, Output};
@@ -37,7 +36,7 @@ type Cells = Vec<(Range<u32>, Cell)>;
 pub(super) fn read(
     content: impl Read,
     wanted: Option<&str>,
-    contents: &Contents,
+    wants_calculation: bool,
     output: Output<'_>,
     notes: &mut Vec<String>,
 ) -> Result<(), Fault> {
@@ -50,9 +49,10 @@ pub(super) fn read(
     let mut builder = Builder::new(table.merged, output);
     for (rows, mut cells) in table.rows {
         for (columns, cell) in &mut cells {
-            *cell = table
-                .formulas
-                .mark((rows.start, columns.start), cell.clone(), contents);
+            *cell =
+                table
+                    .formulas
+                    .mark((rows.start, columns.start), cell.clone(), wants_calculation);
         }
         // Empty cells cost no output, so nothing else would bound their repetitions.
         cells.retain(|(_, cell)| !cell.text.is_empty());

@@ -8,7 +8,6 @@ use calamine::{
     Xlsx, XlsxFormulaMetadata,
 };
 
-use super::archive::Contents;
 use super::cell::Cell;
 use super::formulas::Formulas;
 use super::sheet::{Builder, Output};
@@ -24,7 +23,7 @@ const DURATION_DAYS_MAX: f64 = 3653.0;
 pub(super) fn read(
     input: impl Read + Seek,
     wanted: Option<&str>,
-    contents: &Contents,
+    wants_calculation: bool,
     output: Output<'_>,
     notes: &mut Vec<String>,
 ) -> Result<(), Fault> {
@@ -59,7 +58,7 @@ pub(super) fn read(
         {
             cell = format::apply(&shown.format_code, cell);
         }
-        builder.push(position, formulas.mark(position, cell, contents))?;
+        builder.push(position, formulas.mark(position, cell, wants_calculation))?;
     }
     builder.end_row()
 }
