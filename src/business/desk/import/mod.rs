@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_api::ProblemCode;
 use consortium_business_procedures::import::{
-    self as procedure, Decision, Existing, Judge, Numbering, Plan, Refusal,
+    self as procedure, Decision, Existing, Judge, Numbering, Plan, PrivateColumns, Refusal,
 };
 use consortium_client::ClientError;
 use consortium_client::unstable::derived_records;
@@ -122,14 +122,13 @@ impl Desk {
         );
 
         // This comes before any key is sent to a member.
-        Box::pin(judge.check_key_columns(space, &key_columns))
-            .await
-            .map_err(problem_of)?;
+        let private_columns = Box::pin(PrivateColumns::among(&key_columns, &judge)).await?;
+        private_columns.refuse(&space.prefix, Some(space))?;
         for row in &mut rows {
             if let Err(error) = Box::pin(judge.match_spelling(row)).await
                 && !is_closed(&error)
             {
-                return Err(problem_of(error));
+                return Err(error.into());
             }
         }
 
@@ -382,7 +381,7 @@ impl Desk {
 
         match Box::pin(judge.decide(row)).await {
             Err(error) if is_closed(&error) => Ok(Decision::refused(Refusal::Closed, false)),
-            decided => decided.map_err(problem_of),
+            decided => Ok(decided?),
         }
     }
 
@@ -466,8 +465,7 @@ async fn with_keys(
     let mut first_lines = BTreeMap::new();
     let mut valid = Vec::new();
     for mut row in rows {
-        let given = judge.give_key(&mut row, &mut numbering).await;
-        let message = match given.map_err(problem_of)? {
+        let message = match judge.give_key(&mut row, &mut numbering).await? {
             Some(reason) => reason,
             None => match first_lines.insert(row.key.clone(), row.line) {
                 Some(first) => format!("line {first} has the same key"),
@@ -509,13 +507,15 @@ fn is_closed(error: &procedure::Error) -> bool {
     matches!(error, procedure::Error::Entries(error) if error.claims_closed())
 }
 
-fn problem_of(error: procedure::Error) -> Problem {
-    if let procedure::Error::Client(error) = error {
-        error.into()
-    } else if let procedure::Error::Entries(error) = error {
-        error.into()
-    } else {
-        Code::Invalid.because(error)
+impl From<procedure::Error> for Problem {
+    fn from(error: procedure::Error) -> Self {
+        if let procedure::Error::Client(error) = error {
+            error.into()
+        } else if let procedure::Error::Entries(error) = error {
+            error.into()
+        } else {
+            Code::Invalid.because(error)
+        }
     }
 }
 

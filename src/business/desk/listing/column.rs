@@ -53,14 +53,6 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Returns the column by which a list with the parameter `sort` is ordered.
-    pub(super) fn of_order(sort: &str, view: &View<'a>) -> Result<Self, Problem> {
-        match sort.strip_prefix('-').unwrap_or(sort) {
-            "" => Ok(Self::Key),
-            name => Self::named(name, view),
-        }
-    }
-
     pub(super) fn name(self) -> &'a str {
         match self {
             Self::Key => "_key",

@@ -268,7 +268,10 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
             }
         }
 
-        let column = Column::of_order(&selection.sort, view)?;
+        let column = match selection.sort.strip_prefix('-').unwrap_or(&selection.sort) {
+            "" => Column::Key,
+            name => Column::named(name, view)?,
+        };
         let found = Found::in_sections(sections, conditions, column);
         rows = found.page(selection);
         totals = found.totals();

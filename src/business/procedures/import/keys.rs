@@ -11,17 +11,6 @@ use consortium_sheets::means;
 use super::{Error, Judge};
 
 impl Judge {
-    /// Fails if a key column is a private field of `space`, was one until it was removed, or is
-    /// one in an open proposal.
-    pub async fn check_key_columns(
-        &self,
-        space: &Space,
-        key_columns: &[String],
-    ) -> Result<(), Error> {
-        let private_columns = PrivateColumns::among(key_columns, self).await?;
-        private_columns.refuse(&space.prefix, Some(space))
-    }
-
     /// Returns the rulebooks that are waiting for approvals, as far as we may read them.
     async fn proposed_rulebooks(&self) -> Result<Vec<Rulebook>, Error> {
         let mut rulebooks = Vec::new();
@@ -48,7 +37,7 @@ impl Judge {
 }
 
 /// The key columns that are private fields, each with the prefix of its space.
-pub(super) struct PrivateColumns {
+pub struct PrivateColumns {
     /// Those of any rulebook so far. The one in effect may have neither the field nor the space.
     declared: Vec<(Bytes, String)>,
     /// Those of the open proposals.
@@ -56,7 +45,9 @@ pub(super) struct PrivateColumns {
 }
 
 impl PrivateColumns {
-    pub(super) async fn among(key_columns: &[String], judge: &Judge) -> Result<Self, Error> {
+    /// Finds the key columns that are private fields, were ones until they were removed, or are
+    /// ones in an open proposal.
+    pub async fn among(key_columns: &[String], judge: &Judge) -> Result<Self, Error> {
         let is_key = |field: &str| key_columns.iter().any(|column| means(column, field));
 
         let mut declared = Vec::new();
@@ -79,10 +70,10 @@ impl PrivateColumns {
 
     /// Fails if a column is private under a prefix of `key`. An earlier rulebook does not count if
     /// the key's `own` space now declares the column as an ordinary field.
-    pub(super) fn refuse(&self, key: &[u8], own: Option<&Space>) -> Result<(), Error> {
+    pub fn refuse(&self, key: &[u8], own: Option<&Space>) -> Result<(), Error> {
         let is_ordinary = |name: &str| {
-            let mut fields = own.iter().flat_map(|space| &space.fields);
-            fields.any(|field| field.name == name && !field.is_private())
+            let field = own.and_then(|space| space.field(name));
+            field.is_some_and(|field| !field.is_private())
         };
         let declared = self.declared.iter().filter(|(_, name)| !is_ordinary(name));
         for (prefix, name) in declared.chain(&self.proposed) {

@@ -45,6 +45,7 @@ use tokio::sync::OnceCell;
 
 pub use self::decision::Decision;
 pub use self::derived::Numbering;
+pub use self::keys::PrivateColumns;
 pub use self::plan::Plan;
 use self::rows::Rows;
 pub use self::update::Refusal;
@@ -226,25 +227,6 @@ impl State {
     }
 }
 
-fn next_step(state: &State, history: &History<Step, !>) -> Result<Next<Step, !, Counts>, Error> {
-    if state.problems > 0 && history.has_taken(&Step::Write) {
-        return Err(Error::RejectedAfterTrial);
-    }
-    if state.problems > 0 {
-        return Err(Error::Problems {
-            count: state.problems,
-            may_be_more: state.has_enough_problems(Step::Try),
-        });
-    }
-
-    let mut steps = [Step::Read, Step::Compare, Step::Try, Step::Write].into_iter();
-    Ok(match steps.find(|step| !history.has_taken(step)) {
-        Some(Step::Write) if state.is_dry_run => Next::Done(state.counts),
-        Some(step) => Next::Step(step),
-        None => Next::Done(state.counts),
-    })
-}
-
 /// Reads and parses the ledger's rulebook, from which a [`Reader`] takes keys and types. Returns
 /// `None` if the ledger has none, or if the credentials of `client` may not read it.
 pub async fn rulebook(
@@ -376,7 +358,22 @@ impl Procedure for Import<'_> {
         state: &State,
         history: &History<Step, !>,
     ) -> Result<Next<Step, !, Counts>, Error> {
-        next_step(state, history)
+        if state.problems > 0 && history.has_taken(&Step::Write) {
+            return Err(Error::RejectedAfterTrial);
+        }
+        if state.problems > 0 {
+            return Err(Error::Problems {
+                count: state.problems,
+                may_be_more: state.has_enough_problems(Step::Try),
+            });
+        }
+
+        let mut steps = [Step::Read, Step::Compare, Step::Try, Step::Write].into_iter();
+        Ok(match steps.find(|step| !history.has_taken(step)) {
+            Some(Step::Write) if state.is_dry_run => Next::Done(state.counts),
+            Some(step) => Next::Step(step),
+            None => Next::Done(state.counts),
+        })
     }
 
     async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {

@@ -38,7 +38,7 @@ fn writing_follows_only_a_trial_without_problems() {
             counts: Counts::default(),
         };
         let history = History::of(all[..taken].to_vec(), Vec::new());
-        assert_decides(next_step(&state, &history), want);
+        assert_decides(Import::next_step(&state, &history), want);
     }
 }
 
