@@ -9,7 +9,7 @@ use crate::amount::Amount;
 use crate::column::{Column, Kind};
 use crate::date::Order;
 use crate::layout::ColumnLayout;
-use crate::options::Options;
+use crate::notation::Notation;
 use crate::row::{Origin, Row, tidy};
 use crate::{number, words};
 
@@ -59,7 +59,7 @@ pub(crate) struct Evidence {
     /// The first cell that is not empty.
     pub(crate) example: String,
     /// Readers of the column for each of [`ORDERS`], if it can have dates.
-    date_readers: Option<[Column; 2]>,
+    date_readers: Option<[Notation; 2]>,
     decimals: Ways,
     orders: Ways,
     /// The first currency or other unit, and whether a plain number would mean something else.
@@ -80,14 +80,11 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    pub(crate) fn new(column: &Column, options: &Options) -> Self {
+    pub(crate) fn new(column: &Column) -> Self {
         let reader = |order| {
-            let layout = ColumnLayout {
-                kind: Some(Kind::Date),
-                order: Some(order),
-                ..column.layout.clone()
-            };
-            Column::new(column.index, layout, column.field.as_ref(), options)
+            let mut notation = column.notation.clone();
+            notation.order = Some(order);
+            notation
         };
         let is_open = !column.is_stated && column.is_field() && !column.is_key;
         Self {
@@ -121,7 +118,7 @@ impl Evidence {
             Some(Kind::Number)
         } else if self.add_amount(&cell) {
             Some(Kind::Number)
-        } else if self.add_date(&cell, origin) {
+        } else if self.add_date(column, &cell, origin) {
             Some(Kind::Date)
         } else {
             words::boolean(&cell).map(|_| Kind::Boolean)
@@ -156,13 +153,15 @@ impl Evidence {
     }
 
     /// Returns whether `cell` is a date that would be stored in another form than its text.
-    fn add_date(&mut self, cell: &str, origin: Origin) -> bool {
+    fn add_date(&mut self, column: &Column, cell: &str, origin: Origin) -> bool {
         let Some(readers) = &self.date_readers else {
             return false;
         };
-        let readings = readers
-            .each_ref()
-            .map(|reader| reader.json(cell, false).ok());
+        let readings = readers.each_ref().map(|reader| {
+            reader
+                .read_cell("", Kind::Date, column.field.as_ref(), cell, false)
+                .ok()
+        });
         self.orders.add(cell, &readings);
         self.stored_dates += u64::from(origin == Origin::Date);
         self.has_times |= origin == Origin::Date && cell.contains('T');

@@ -41,10 +41,7 @@ impl Findings {
         let mut table = add_patterns(table, lines, &columns, &mut options.layout.skip)?;
 
         let mut found = Self {
-            evidence: columns
-                .iter()
-                .map(|column| Evidence::new(column, options))
-                .collect(),
+            evidence: columns.iter().map(Evidence::new).collect(),
             subtotals: Vec::new(),
             stray_quote: None,
             narrowest: usize::MAX,
