@@ -166,10 +166,7 @@ impl Store {
     ) -> Result<Option<T>, Problem> {
         let key = key_of(shelf, id);
         let stored = self.read(&key).map_err(Problem::internal)?;
-        Ok(match stored.map(|stored| self.decode(&key, &stored)) {
-            Some(Found::Value(value)) => Some(value),
-            Some(Found::Nothing | Found::Unreadable) | None => None,
-        })
+        Ok(stored.and_then(|stored| self.decode(&key, &stored)))
     }
 
     /// Returns the encoded value of an item, even if that has expired by the desk's clock.
@@ -188,7 +185,7 @@ impl Store {
             let mut values = Vec::new();
             for item in items.range(&[shelf as u8][..]..&[shelf as u8 + 1][..])? {
                 let (key, stored) = item?;
-                if let Found::Value(value) = self.decode(key.value(), stored.value())
+                if let Some(value) = self.decode(key.value(), stored.value())
                     && let Some(id) = key.value().last_chunk()
                 {
                     values.push((Digest(*id), value));
@@ -239,24 +236,21 @@ impl Store {
         [&expiry[..], &salt, &body].concat()
     }
 
-    pub(crate) fn decode<T: DeserializeOwned>(&self, key: &[u8], stored: &[u8]) -> Found<T> {
+    pub(crate) fn decode<T: DeserializeOwned>(&self, key: &[u8], stored: &[u8]) -> Option<T> {
         if expiry_of(stored) <= now_s() {
-            return Found::Nothing;
+            return None;
         }
         self.decrypt(key, stored)
     }
 
     /// Like [`Store::decode`], but ignores the expiry.
-    pub(crate) fn decrypt<T: DeserializeOwned>(&self, key: &[u8], stored: &[u8]) -> Found<T> {
-        let open = || {
-            let (expiry, rest) = stored.split_first_chunk::<8>()?;
-            let (salt, body) = rest.split_first_chunk()?;
-            let (cipher, nonce) = self.cipher(salt);
-            let mut body = body.to_vec();
-            let context = Aad::from([expiry, key].concat());
-            serde_json::from_slice(cipher.open_in_place(nonce, context, &mut body).ok()?).ok()
-        };
-        open().map_or(Found::Unreadable, Found::Value)
+    pub(crate) fn decrypt<T: DeserializeOwned>(&self, key: &[u8], stored: &[u8]) -> Option<T> {
+        let (expiry, rest) = stored.split_first_chunk::<8>()?;
+        let (salt, body) = rest.split_first_chunk()?;
+        let (cipher, nonce) = self.cipher(salt);
+        let mut body = body.to_vec();
+        let context = Aad::from([expiry, key].concat());
+        serde_json::from_slice(cipher.open_in_place(nonce, context, &mut body).ok()?).ok()
     }
 
     fn new_salt(&self) -> [u8; SALT_BYTES] {

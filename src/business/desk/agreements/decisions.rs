@@ -6,6 +6,7 @@
 
 use consortium_client::unstable::Acceptance;
 use consortium_crypto::Digest;
+use consortium_records::Operation;
 
 use super::approvals::{Approvals, may_approve};
 use super::case::{Case, Draft, Stage};
@@ -112,7 +113,7 @@ impl Desk {
                 ));
             }
             None => {
-                if let Err(problem) = self.sign_rejection(id, &book).await {
+                if let Err(problem) = self.sign_answer(&Operation::Reject(id), &book).await {
                     // Somebody else may have rejected it meanwhile.
                     if self.case(caller, id).await?.state() == State::Rejected {
                         return Ok(decided(id, State::Rejected, 0));

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_business_procedures::documents::fields::{Found, documents_in};
+use consortium_business_procedures::documents::acceptance::{Proposed, documents_of};
 use consortium_business_procedures::terms::{Group, groups_with};
 use consortium_client::entries::HiddenField;
 use consortium_crypto::{Digest, sha256};
@@ -25,7 +25,7 @@ use crate::api::{self, Action, AgreementDocument, Fields, Summary, Term};
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::records::show_hidden;
-use crate::spaces::{Book, short_key, text_of};
+use crate::spaces::{Book, text_of};
 
 /// An agreement's terms as a person sees them.
 pub(crate) struct Terms {
@@ -73,11 +73,20 @@ impl Desk {
             shown.conditions = conditions(opened);
             shown.summary = summary(opened, old, book);
 
-            for (key, field, document) in proposed_documents(opened) {
+            for Proposed {
+                keys,
+                path,
+                document,
+            } in documents_of(opened)
+            {
+                let Some(key) = keys.first() else {
+                    continue;
+                };
+                let field = path.split('.').find(|name| !name.is_empty());
                 shown.documents.push(AgreementDocument {
                     index: documents.len(),
-                    key: key_in(book.space_of(&key), &key),
-                    field,
+                    key: book.short_key(key),
+                    field: field.map(str::to_owned),
                     name: document.name().to_owned(),
                     size: document.size(),
                     sha256: document.sha256(),
@@ -124,7 +133,7 @@ impl Desk {
             Term {
                 action,
                 space: space.map(|space| space.name.clone()),
-                keys: keys.iter().map(|key| key_in(space, key)).collect(),
+                keys: keys.iter().map(|key| book.short_key(key)).collect(),
                 old: only.and_then(|value| Json::parse(value)?.to_fields()),
                 hidden_fields: hidden.map(|(_, field)| show_hidden(field)).collect(),
                 fields: None,
@@ -179,7 +188,7 @@ pub(crate) fn outline(agreement: &Agreement, book: &Book) -> Vec<String> {
         let verb = if value.is_some() { "" } else { "delete " };
         let name = space.map_or("other keys", |space| &space.name);
         let keys = keys_by_space.entry((name, verb)).or_default();
-        keys.push(key_in(space, key));
+        keys.push(book.short_key(key));
     }
 
     let mut lines = Vec::new();
@@ -296,23 +305,6 @@ fn conditions(agreement: &Agreement) -> Vec<String> {
     Vec::from_iter(sentences)
 }
 
-/// Returns each document with the first record and the field that get it.
-fn proposed_documents(agreement: &Agreement) -> Vec<(Bytes, Option<String>, Document)> {
-    let puts = agreement.ordinary_terms().changes.iter();
-    let puts = puts.filter_map(|(key, value)| Some((key, &value.as_ref()?[..])));
-    let sets = agreement.update.iter().flat_map(|update| &update.sets);
-    let sets = sets.filter_map(|set| Some((set.keys.first()?, set.fields.as_bytes())));
-
-    let mut found = Vec::new();
-    for (key, value) in puts.chain(sets) {
-        for Found { path, document } in documents_in(value) {
-            let field = path.split('.').find(|name| !name.is_empty());
-            found.push((key.clone(), field.map(str::to_owned), document));
-        }
-    }
-    found
-}
-
 /// Returns the API's form of `value`, unless it could be mistaken for another value in that form.
 fn typed(value: &[u8], space: Option<&Space>, may_remove: bool) -> Option<Fields> {
     let space = space.filter(|space| !space.fields.is_empty())?;
@@ -334,8 +326,4 @@ fn by_space<'a>(set: &'a FieldSet, book: &Book) -> impl Iterator<Item = Vec<&'a 
         groups.entry(name).or_default().push(key);
     }
     groups.into_values()
-}
-
-fn key_in(space: Option<&Space>, key: &[u8]) -> String {
-    space.map_or_else(|| text_of(key), |space| short_key(space, key))
 }

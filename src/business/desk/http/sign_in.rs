@@ -21,7 +21,7 @@ use crate::access::provider::{ATTEMPT_LIFETIME, Attempt, ProviderSession};
 use crate::access::sessions::Session;
 use crate::api::{Ledger, Link, Me};
 use crate::problem::{Code, Problem};
-use crate::store::{Found, now_s};
+use crate::store::now_s;
 
 pub(crate) const CALLBACK: &str = "/sign-in/callback";
 
@@ -231,10 +231,8 @@ fn attempts_in(app: &App, headers: &HeaderMap) -> Vec<Pending> {
     let text = cookie(app, headers, ATTEMPT_COOKIE).unwrap_or_default();
     let encrypted = hex::decode(text).unwrap_or_default();
     let store = &app.desk.store;
-    let found = store.decode::<Vec<Pending>>(ATTEMPT_COOKIE.as_bytes(), &encrypted);
-    let Found::Value(mut attempts) = found else {
-        return Vec::new();
-    };
+    let found = store.decode(ATTEMPT_COOKIE.as_bytes(), &encrypted);
+    let mut attempts: Vec<Pending> = found.unwrap_or_default();
 
     attempts.retain(|pending| pending.expiry_s > now_s());
     attempts

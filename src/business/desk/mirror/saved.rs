@@ -25,7 +25,7 @@ use super::copy::LocalCopy;
 use super::row::{Body, Row};
 use super::table::{KeyRange, Table};
 use crate::spaces::{Book, text_of};
-use crate::store::{Found, Store};
+use crate::store::Store;
 
 /// The store needs a lifetime. A file that is older merely causes one slow start.
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
@@ -129,9 +129,7 @@ impl Restored {
         book: &Book,
         bytes_max: usize,
     ) -> Option<Self> {
-        let Found::Value(file) = store.decode::<File>(context(chain).as_bytes(), bytes) else {
-            return None;
-        };
+        let file: File = store.decode(context(chain).as_bytes(), bytes)?;
 
         let mut restored = Self {
             next_sequence: file.next_sequence,

@@ -150,7 +150,10 @@ impl WriteLog {
                 stored.map(Bytes::from)
             }
         };
-        Ok(stored.map_or(Found::Nothing, |stored| self.store.decrypt(key, &stored)))
+        Ok(stored.map_or(Found::Nothing, |stored| {
+            let value = self.store.decrypt(key, &stored);
+            value.map_or(Found::Unreadable, Found::Value)
+        }))
     }
 
     /// Returns the item that keeps `value` for `lifetime`.

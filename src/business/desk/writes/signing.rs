@@ -123,12 +123,6 @@ impl Desk {
         result_of(&submitted, &Update::default(), book)?;
         Ok(())
     }
-
-    pub(crate) async fn sign_rejection(&self, id: Digest, book: &Book) -> Result<(), Problem> {
-        let submitted = self.client.reject(id).await?;
-        result_of(&submitted, &Update::default(), book)?;
-        Ok(())
-    }
 }
 
 /// Returns `proposal` with the names of the `people` who make it.
