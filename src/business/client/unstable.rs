@@ -1,6 +1,6 @@
 //! Helpers for our own crates. They are not part of the public API, and can change in any release.
 
-pub use consortium_engine_client::unstable::{IdStore, name_in_store, with_id_store};
+pub use consortium_engine_client::unstable::{IdStore, lock, name_in_store, with_id_store};
 
 pub use crate::entries::acceptance::Acceptance;
 pub use crate::entries::entry::has_erasable_value;

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use consortium_api::BOOTSTRAPPING;
 use consortium_business_procedures::ledger::Clients;
 use consortium_business_procedures::{Ledger, RequestError};
 use consortium_client::confidential::Keyring;
 use consortium_client::entries::Entries;
-use consortium_client::unstable::with_id_store;
+use consortium_client::unstable::{lock, with_id_store};
 use consortium_client::{Client, Keystore};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_records::{Query, RULEBOOK};
@@ -115,11 +115,6 @@ impl StartError {
             reason: error.to_string(),
         }
     }
-}
-
-/// Locks `mutex` even if a request has panicked with it, so that the others can continue.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) struct Desk {

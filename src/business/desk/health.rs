@@ -6,11 +6,12 @@ use std::slice::from_ref;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
+use consortium_client::unstable::lock;
 use consortium_health::{Limits, Reading, Task};
 use consortium_records::{Query, RULEBOOK};
 use tokio::time::{Instant, sleep};
 
-use crate::desk::{Desk, lock};
+use crate::desk::Desk;
 use crate::review::{doubts, replaced_identities, unknown_name, unreadable};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use consortium_client::blocks::Genesis;
 use consortium_client::crypto::{Digest, SecretKey};
 use consortium_client::entries::Entries;
+use consortium_client::unstable::lock;
 use consortium_client::{
     Api, AskError, Bytes, Credentials, CredentialsFile, Discovery, HttpTransport, Keystore,
     Members, Options, Roots, TrustRoot, other_ledger,
@@ -15,7 +16,7 @@ use tokio::sync::OnceCell;
 
 use crate::arguments::{Argument, Arguments};
 use crate::error::Error;
-use crate::process::{PerProcess, lock};
+use crate::process::PerProcess;
 use crate::value::Value;
 
 /// The number of warnings that wait for the program. Further ones are dropped.

@@ -4,7 +4,9 @@
 //! parent's threads, but shares its sockets and its event queue. If the child closed a connection,
 //! it would also remove that connection from the parent's queue.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use consortium_client::unstable::lock;
 
 /// A shared value that each process creates for itself.
 pub(crate) struct PerProcess<T: 'static>(Mutex<Option<(u32, Arc<T>)>>);
@@ -39,9 +41,4 @@ impl<T> Drop for PerProcess<T> {
     fn drop(&mut self) {
         self.clear();
     }
-}
-
-/// Locks `mutex` even after a panic, which is safe because every change here is one assignment.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

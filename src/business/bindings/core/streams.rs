@@ -11,6 +11,7 @@ use consortium_client::api::{Chosen, Event, EventFilter, Whose};
 use consortium_client::crypto::SecretKey;
 use consortium_client::entries::{Change, Entries, Follower};
 use consortium_client::feed::{Feed, Position};
+use consortium_client::unstable::lock;
 use consortium_client::{AgreementEvent, Bytes, Tail};
 use consortium_engine_client::unstable::may_have_confidential_spaces;
 use tokio::sync::watch;
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 use crate::arguments::Arguments;
 use crate::client::{Client, Connection};
 use crate::error::Error;
-use crate::process::{PerProcess, lock};
+use crate::process::PerProcess;
 use crate::results;
 use crate::value::{Value, map};
 

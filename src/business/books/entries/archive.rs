@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use consortium_application::{QueryError, Service, offers};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Feature, Genesis};
 use consortium_client::entries::{self, SaltedValue, Source};
+use consortium_client::unstable::lock;
 use consortium_client::{Page, Shown, TrustRoot};
 use consortium_crypto::Digest;
 use consortium_offline::{ArchiveReader, CertifiedState, ReadArchiveError};
@@ -254,9 +255,4 @@ pub(super) fn encode(query: &Query) -> Result<Vec<u8>, ArchiveQueryError> {
         let reason = error.to_string();
         QueryError::Malformed { reason }.into()
     })
-}
-
-/// Locks `mutex`. Its values are replaced only as a whole, so they stay usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use consortium_cli::shell::output::say;
 use consortium_cli::shell::runtime::on_runtime;
 use consortium_cli::shell::target::{Targets, local_genesis};
 use consortium_cli::shell::terminal;
+use consortium_client::unstable::lock;
 use consortium_datadir::Config;
 use consortium_procedures::Ledger;
 use consortium_storage::{OLD_VERSIONS_ADVICE, Objects};
@@ -219,10 +220,6 @@ async fn keep(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-fn lock(found: &Mutex<Found>) -> MutexGuard<'_, Found> {
-    found.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Finds the members from the options and from the member's directory.

@@ -3,6 +3,7 @@
 //! Each check still asks the file system for the file's metadata, so removing or editing the file
 //! takes effect at once.
 
+use consortium_client::unstable::lock;
 use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use super::files::Token;
-use crate::desk::lock;
 
 /// When this many are known, all are forgotten. Only the operator can create tokens.
 const TOKENS_MAX: usize = 1024;

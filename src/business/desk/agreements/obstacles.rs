@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use consortium_business_procedures::prospects::Prospects;
-use consortium_client::unstable::Acceptance;
+use consortium_client::unstable::{Acceptance, lock};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_records::{Agreement, Operation, Query, Update, Who};
@@ -16,7 +16,7 @@ use consortium_rulebook::PrivateRule;
 use futures_util::future::join_all;
 
 use super::case::{Case, Stage};
-use crate::desk::{Desk, lock};
+use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::review::unreadable;
 use crate::spaces::Book;

@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
+use consortium_client::unstable::lock;
 use consortium_crypto::{Digest, sha256};
 use consortium_records::Update;
 
 use super::case::Case;
 use crate::access::caller::Caller;
 use crate::config::{ALL_SPACES, Config, covers};
-use crate::desk::{Desk, lock};
+use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::review::unknown_space;
 use crate::spaces::Book;

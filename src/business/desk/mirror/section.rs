@@ -10,11 +10,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use consortium_client::unstable::lock;
 use consortium_crypto::Digest;
 
 use super::row::Row;
 use crate::api::Lack;
-use crate::desk::lock;
 use crate::totals::Totals;
 
 /// The number of lists that a section remembers. Each takes two bytes for a matching row.

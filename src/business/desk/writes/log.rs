@@ -22,6 +22,7 @@ use std::time::Duration;
 use std::{fs, io, mem};
 
 use bytes::Bytes;
+use consortium_client::unstable::lock;
 use consortium_crypto::Digest;
 use consortium_storage::{GroupCommit, GroupOptions, Log, LogError, Options, Position};
 use consortium_storage::{Reading, Record, StoreId};
@@ -31,7 +32,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use crate::desk::lock;
 use crate::problem::{Code, Problem};
 use crate::store::{Found, Key, Shelf, Store, key_of, random, stopped};
 
