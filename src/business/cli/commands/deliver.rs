@@ -179,7 +179,7 @@ pub(crate) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
     let trust = targets.trust()?;
     let reader = args
         .reader
-        .secret(common, targets.genesis.as_ref(), PRIVATE.as_bytes())?;
+        .load(common, targets.genesis.as_ref(), PRIVATE.as_bytes())?;
 
     let member_dir = has_keys(&home).then_some(home.as_path());
     let remote = match &reader {

@@ -6,17 +6,14 @@ use consortium_cli::shell::values::key_of;
 
 use crate::shared::figures::Question;
 use crate::shared::reads::source::ReadSource;
-use crate::shared::value::{GetArgs, Lookup, look_up};
+use crate::shared::value::{GetArgs, look_up};
 
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     if args.figures.totals {
         return Box::pin(totals(common, args)).await;
     }
 
-    match look_up(common, args).await? {
-        Lookup::Found => Ok(()),
-        Lookup::Absent(failure) => Err(failure),
-    }
+    look_up(common, args).await
 }
 
 async fn totals(common: &Common, args: &GetArgs) -> Result<(), Failure> {

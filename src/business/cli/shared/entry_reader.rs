@@ -88,23 +88,10 @@ impl ReadAs {
         Ok(self)
     }
 
-    /// Returns the reader's key, if one is named and the keys under `prefix` may need it.
+    /// Returns the reader's key, if one is named.
     ///
     /// The environment can name a key for signing, which these options then inherit. They therefore
     /// cause an error only if `prefix` lies under `_private/`.
-    pub(crate) fn secret(
-        &self,
-        common: &Common,
-        genesis: Option<&Genesis>,
-        prefix: &[u8],
-    ) -> Result<Option<SecretKey>, Failure> {
-        if !self.concerns(prefix) {
-            return Ok(None);
-        }
-        self.load(common, genesis, prefix)
-    }
-
-    /// Like [`ReadAs::secret`], even if `prefix` has nothing secret. It may get private fields.
     pub(crate) fn load(
         &self,
         common: &Common,
@@ -144,15 +131,13 @@ impl ReadAs {
         source: &'a ReadSource,
         prefix: &[u8],
     ) -> Result<EntryReader<'a>, Failure> {
-        let mut reader = self.of_events(common, source, prefix)?;
-        if self.name().is_some()
-            && !self.concerns(prefix)
-            && source.may_have_private_fields(prefix).await
-            && let Some(secret) = self.load(common, source.genesis(), prefix)?
-        {
-            reader.entries = reader.entries.read_as(secret);
-            reader.name = self.name().map(str::to_owned);
+        let needs_key = self.concerns(prefix)
+            || self.name().is_some() && source.may_have_private_fields(prefix).await;
+        let mut secret = None;
+        if needs_key {
+            secret = self.load(common, source.genesis(), prefix)?;
         }
+        let reader = self.with_key(source, secret);
 
         if let Some(targets) = source.targets() {
             let progress = Progress::ask(targets).await?;
@@ -161,13 +146,13 @@ impl ReadAs {
         Ok(reader)
     }
 
-    /// Like [`ReadAs::of`], but contacts no member, because `tail` can wait for one to start.
-    pub(crate) fn of_events<'a>(
+    /// Returns a reader that decrypts with `secret`, if there is one. Unlike [`ReadAs::of`], it
+    /// contacts no member, because `tail` can wait for one to start.
+    pub(crate) fn with_key<'a>(
         &self,
-        common: &Common,
         source: &'a ReadSource,
-        prefix: &[u8],
-    ) -> Result<EntryReader<'a>, Failure> {
+        secret: Option<SecretKey>,
+    ) -> EntryReader<'a> {
         let mut reader = EntryReader {
             source,
             entries: source.entries(),
@@ -177,11 +162,11 @@ impl ReadAs {
             unreadable: RefCell::default(),
         };
 
-        if let Some(secret) = self.secret(common, source.genesis(), prefix)? {
+        if let Some(secret) = secret {
             reader.entries = reader.entries.read_as(secret);
             reader.name = self.name().map(str::to_owned);
         }
-        Ok(reader)
+        reader
     }
 
     /// Returns whether keys that begin with `prefix` may have to be decrypted or translated.

@@ -39,14 +39,6 @@ use crate::shared::reads::gaps::Gap;
 use crate::shared::reads::source::ReadSource;
 use crate::shared::record_proof::{self, Disclose};
 
-/// The result of a `get` that received a valid response.
-pub(crate) enum Lookup {
-    /// The value was printed.
-    Found,
-    /// The key has no value. Contains the error to show to the user.
-    Absent(Failure),
-}
-
 /// A value as `get` prints it in JSON.
 #[derive(Serialize)]
 pub(crate) struct Printed {
@@ -109,8 +101,8 @@ impl Values for RecordValues {
     }
 }
 
-/// Prints the value of a key, if it has one.
-pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, Failure> {
+/// Prints the value of a key, or fails with [`ErrorName::Absent`] if it has none.
+pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     if let Some(at) = args.at {
         return get_at(common, args, at).await;
     }
@@ -127,7 +119,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     print(common, value, &printed, chance)?;
 
     if value.value.is_some() {
-        return Ok(Lookup::Found);
+        return Ok(());
     }
     // The key may be closed, or the members may have a value that a write would replace.
     let next = match args.source.archive {
@@ -139,7 +131,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
             on_ledger("list")
         ],
     };
-    Ok(Lookup::Absent(args.request(key).absent(value.height, next)))
+    Err(args.request(key).absent(value.height, next))
 }
 
 /// Reads `key` from the members. Also returns the error probability of finality for JSON output.
@@ -315,7 +307,7 @@ fn require_whole(
 }
 
 /// Prints the value that a key had at an earlier block height or time, which `at` gives.
-pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
+pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<(), Failure> {
     let key = key_of(&args.key, args.hex)?;
     let is_certified = args.certified || args.proof.is_some();
     let source = ReadSource::of_keys(common, &args.source, is_certified, &key).await?;
@@ -375,13 +367,9 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     }
     if value.is_none() {
         let what = format!("{key} was absent at {at}");
-        return Ok(Lookup::Absent(Failure::refused(
-            ErrorName::Absent,
-            what,
-            next,
-        )));
+        return Err(Failure::refused(ErrorName::Absent, what, next));
     }
-    Ok(Lookup::Found)
+    Ok(())
 }
 
 /// Reads the current value of `key` for `get`. Returns `None` if it is an ordinary key.

@@ -131,7 +131,7 @@ pub fn proposed(
 }
 
 /// Returns each value and each set's fields, with the keys that get them.
-fn writes(agreement: &Agreement) -> Vec<(Vec<Bytes>, &[u8])> {
+pub fn writes(agreement: &Agreement) -> Vec<(Vec<Bytes>, &[u8])> {
     let mut writes = Vec::new();
     for (key, value) in &agreement.ordinary_terms().changes {
         writes.extend(value.as_deref().map(|value| (vec![key.clone()], value)));

@@ -9,9 +9,8 @@ use consortium_cli::shell::target::Targets;
 use consortium_client::Page;
 use consortium_client::confidential::{Keyring, PRIVATE};
 use consortium_records::{Moment, Query, Range, Version};
-use consortium_tables::{LargeRow, Place, Schema, audience_of, schema_name, split_owner};
+use consortium_tables::{Place, Schema, audience_of, schema_name, split_owner};
 
-use crate::commands::tables::large_row::{self, Joined};
 use crate::shared::entry_reader::ReadAs;
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::reads::reader::Reader;
@@ -63,7 +62,10 @@ fn candidates(audiences: &[String], name: &str) -> Vec<(String, String)> {
 }
 
 /// Returns the state that was read, and the decrypted version that `query` finds first.
-async fn read(keyring: &Keyring, query: Query) -> Result<(Page, Option<Version>), Failure> {
+pub(super) async fn read(
+    keyring: &Keyring,
+    query: Query,
+) -> Result<(Page, Option<Version>), Failure> {
     let stored = keyring.stored_query(query.clone()).await.explained()?;
     if stored == query {
         return Err(Failure::refused(
@@ -141,21 +143,5 @@ impl AudienceTable {
         }
 
         Ok(found.pop())
-    }
-
-    /// Returns the state that was read, and the version of `key` in it unless that has no value.
-    pub(super) async fn get(
-        &self,
-        key: &str,
-        at: Option<Moment>,
-    ) -> Result<(Page, Option<Version>), Failure> {
-        let (page, version) = read(&self.keyring, Query::Get(key.to_owned().into(), at)).await?;
-        Ok((page, version.filter(|version| version.value.is_some())))
-    }
-
-    /// Joins the pieces of a large row.
-    pub(super) async fn fetch(&self, head: &LargeRow) -> Result<Joined, Failure> {
-        let version = async |query| Ok(read(&self.keyring, query).await?.1);
-        large_row::fetch(head, &self.owner, version).await
     }
 }

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::AtomicU64;
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
@@ -17,8 +16,8 @@ use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Meter, say};
 use consortium_health::{Health, Reading, Task};
 use consortium_postgres::{Applying, Lag, Report, Sharing};
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -291,15 +290,11 @@ fn metrics(standing: &ProcessStatus, report: &JobReport) -> String {
             waits.into(),
         ),
     ] {
-        let gauge = Gauge::<f64, AtomicU64>::default();
-        gauge.set(value);
-        registry.register(name, help, gauge);
+        registry.register(name, help, ConstGauge::new(value));
     }
 
     let mut register = |name: &str, value: u64, help: &str| {
-        let gauge = Gauge::<u64, AtomicU64>::default();
-        gauge.set(value);
-        registry.register(name, help, gauge);
+        registry.register(name, help, ConstGauge::new(value));
     };
     if standing.verb == "share" {
         register(
@@ -313,8 +308,7 @@ fn metrics(standing: &ProcessStatus, report: &JobReport) -> String {
             "Tables that may be out of date until a comparison has finished",
         );
 
-        let repaired = Counter::<u64>::default();
-        repaired.inc_by(standing.repaired_rows);
+        let repaired = ConstCounter::new(standing.repaired_rows);
         let help = "Rows that background comparisons have repaired";
         registry.register("repaired_rows", help, repaired);
     } else {

@@ -28,13 +28,13 @@ use consortium_records::{LIMIT_MAX, Moment, Query, Range, TABLES};
 use consortium_tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
 use serde_json::json;
 
-use crate::commands::tables::audience_row::{AudienceTable, audiences, spaces};
+use crate::commands::tables::audience_row::{AudienceTable, audiences, read, spaces};
 use crate::commands::tables::large_row;
 use crate::shared::entry_advice::of_entries;
 use crate::shared::entry_reader::ReadAs;
 use crate::shared::page_tables;
 use crate::shared::reads::reader::Reader;
-use crate::shared::value::{self, GetArgs, Lookup};
+use crate::shared::value::{self, GetArgs};
 use crate::shared::verification::attachment;
 
 #[derive(Debug, Args)]
@@ -142,8 +142,9 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         neighbours: args.neighbours,
         ..GetArgs::default()
     };
-    let Lookup::Absent(absent) = value::look_up(common, &get).await? else {
-        return Ok(ExitCode::SUCCESS);
+    let absent = match value::look_up(common, &get).await {
+        Err(failure) if *failure.name == ErrorName::Absent => failure,
+        printed => return printed.map(|()| ExitCode::SUCCESS),
     };
 
     let rows = Place::Row(table, "").key(owner);
@@ -294,7 +295,8 @@ impl RowReader<'_> {
         note_state(&self.args.table, &found.schema);
 
         let key = Place::Row(&found.table, row_key).key(&found.owner);
-        let (page, version) = found.get(&key, self.args.at).await?;
+        let query = Query::Get(key.clone().into(), self.args.at);
+        let (page, version) = read(&found.keyring, query).await?;
         let Some((number, mut stored)) =
             version.and_then(|version| Some((version.number, version.value?)))
         else {
@@ -311,7 +313,8 @@ impl RowReader<'_> {
 
         let mut pieces = None;
         if let Some(head) = LargeRow::of(&stored) {
-            let joined = found.fetch(&head).await?;
+            let version = async |query| Ok(read(&found.keyring, query).await?.1);
+            let joined = large_row::fetch(&head, &found.owner, version).await?;
             stored = joined.json.into();
             pieces = Some(joined.pieces);
         }

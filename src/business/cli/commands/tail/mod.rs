@@ -107,7 +107,8 @@ pub(crate) async fn run(common: &Common, args: &TailArgs) -> Result<(), Failure>
     let mut reader = None;
     if args.reader.concerns(&prefix) {
         let source = source.insert(ReadSource::find(common, &args.source, false).await?);
-        reader = Some(args.reader.of_events(common, source, &prefix)?);
+        let secret = args.reader.load(common, source.genesis(), &prefix)?;
+        reader = Some(args.reader.with_key(source, secret));
     }
 
     // The members must not see a hidden name, so the rest of the prefix is compared here.

@@ -66,8 +66,7 @@ pub(super) fn fill(
         value,
         encoding,
         write: WriteReport::of(&version),
-        table,
     };
-    facts.add_to(report);
+    report.set_proof(&facts, Vec::new(), table);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consortium_business_procedures::documents::{describe, fields};
+use consortium_business_procedures::documents::{acceptance, describe, fields};
 use consortium_cli::shared::verification::proof::ProvedValue;
 use consortium_cli::shared::verification::{Found, Report};
 use consortium_cli::shell::failure::Failure;
@@ -81,20 +81,8 @@ pub(crate) fn proved_values(answer: &Answer, time_us: u64) -> Vec<ProvedValue> {
     let agreements = answer.agreements.iter();
     let executed =
         agreements.filter(|agreement| agreement.state_at(time_us) == AgreementState::Executed);
-    for agreement in executed {
-        for (key, value) in &agreement.ordinary_terms().changes {
-            values.extend(
-                value
-                    .as_ref()
-                    .map(|value| ProvedValue::new(key, value, None)),
-            );
-        }
-
-        // All records of a set get the same fields, so the first one stands for them.
-        for set in agreement.update.iter().flat_map(|update| &update.sets) {
-            let first = set.keys.first();
-            values.extend(first.map(|key| ProvedValue::new(key, set.fields.as_bytes(), None)));
-        }
+    for (keys, value) in executed.flat_map(acceptance::writes) {
+        values.extend(keys.first().map(|key| ProvedValue::new(key, value, None)));
     }
     values
 }

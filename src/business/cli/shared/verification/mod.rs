@@ -35,8 +35,6 @@ enum ProofReport {
         query: String,
         #[serde(flatten)]
         page: serde_json::Map<String, serde_json::Value>,
-        #[serde(skip)]
-        table: String,
     },
     Pages {
         /// Whether no answer leaves out a closed prefix.
@@ -48,8 +46,6 @@ enum ProofReport {
         /// The figures of a record, if that is what the file proves.
         #[serde(skip_serializing_if = "Option::is_none")]
         totals: Option<serde_json::Value>,
-        #[serde(skip)]
-        table: String,
     },
     Disclosure {
         key: String,
@@ -60,50 +56,8 @@ enum ProofReport {
         encoding: Encoding,
         #[serde(flatten)]
         write: record::WriteReport,
-        #[serde(skip)]
-        table: String,
     },
     Record(Box<record::RecordReport>),
-}
-
-impl ProofReport {
-    fn add_to(&self, report: &mut Report) {
-        let (rows, table) = match self {
-            Self::Page { query, page, table } => {
-                let has_more = page.get("next").is_some_and(|next| !next.is_null());
-                (
-                    vec![
-                        ("query", query.clone()),
-                        ("more_pages", has_more.to_string()),
-                    ],
-                    table,
-                )
-            }
-            // The keys of a total's entries mean nothing to a reader.
-            Self::Pages {
-                totals: Some(_),
-                table,
-                ..
-            }
-            | Self::Disclosure { table, .. } => (Vec::new(), table),
-            Self::Pages {
-                complete,
-                answers,
-                table,
-                ..
-            } => {
-                let queries = answers.iter().map(|answer| ("query", answer.query.clone()));
-                (
-                    queries
-                        .chain([("complete", complete.to_string())])
-                        .collect(),
-                    table,
-                )
-            }
-            Self::Record(record) => (record.rows(), &record.table),
-        };
-        report.set_proof(self, rows, table.clone());
-    }
 }
 
 /// The forms of proof that `records` adds.
@@ -165,7 +119,12 @@ impl Proofs for RecordProofs {
         let page = answer_json(&answer, &query);
         // Scripts read this field, so it quotes less than the statement does.
         let query = page_tables::question(&query, header.timestamp_us, terminal::bytes);
-        ProofReport::Page { query, page, table }.add_to(report);
+        let has_more = page.get("next").is_some_and(|next| !next.is_null());
+        let rows = vec![
+            ("query", query.clone()),
+            ("more_pages", has_more.to_string()),
+        ];
+        report.set_proof(&ProofReport::Page { query, page }, rows, table);
     }
 
     fn combine(

@@ -90,14 +90,21 @@ pub(super) fn fill(
     }
 
     report.statement = Some(sentences.join(" "));
+    let complete = answers.iter().all(|proved| proved.closed.is_empty());
+    let mut rows = Vec::new();
+    // The keys of a total's entries mean nothing to a reader.
+    if totals.is_none() {
+        rows.extend(reports.iter().map(|answer| ("query", answer.query.clone())));
+        rows.push(("complete", complete.to_string()));
+    }
+
     let facts = ProofReport::Pages {
-        complete: answers.iter().all(|proved| proved.closed.is_empty()),
+        complete,
         answers: reports,
         governing: governing.as_ref().map(governing_json),
         totals: totals.as_ref().map(totals_json),
-        table: tables.join("\n\n"),
     };
-    facts.add_to(report);
+    report.set_proof(&facts, rows, tables.join("\n\n"));
     Ok(())
 }
 

@@ -24,8 +24,6 @@ pub(crate) struct RecordReport {
     /// The previous version, and the other entries that rules have read.
     context: Vec<VersionReport>,
     rulebook: RulebookReport,
-    #[serde(skip)]
-    pub(crate) table: String,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -131,8 +129,10 @@ fn describe(report: &mut Report, proved: &ProvedRecord) {
     let whole = whole.map(|value| ProvedValue::new(key, value, Some(version.number)));
     report.values = Vec::from_iter(whole);
     report.statement = Some(sentences(proved).join(" "));
-    let facts = ProofReport::Record(Box::new(RecordReport::of(proved)));
-    facts.add_to(report);
+    let facts = RecordReport::of(proved);
+    let rows = vec![("breach", facts.breach.to_string())];
+    let table = tables(proved, &facts.rules);
+    report.set_proof(&ProofReport::Record(Box::new(facts)), rows, table);
 }
 
 fn sentences(proved: &ProvedRecord) -> Vec<String> {
@@ -272,14 +272,9 @@ impl RecordReport {
                 time: time::write(proved.rulebook.time_us),
                 text: String::from_utf8_lossy(text).into_owned(),
             },
-            table: tables(proved, &rules),
+
             rules,
         }
-    }
-
-    /// Returns the lines that the report's own table gets.
-    pub(crate) fn rows(&self) -> Vec<(&'static str, String)> {
-        vec![("breach", self.breach.to_string())]
     }
 }
 

@@ -141,11 +141,7 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         )
         .await
         {
-            Ok((printer, outcome)) => further.push(Further {
-                is_documents,
-                printer,
-                outcome,
-            }),
+            Ok(closed) => further.push(closed),
             Err(mut failure) => {
                 let prefix = subject::of(&companion.prefix);
                 failure.what = format!("in the closing of {prefix}: {}", failure.what);
@@ -165,13 +161,6 @@ pub(crate) async fn close(common: &Common, args: &CloseArgs) -> Result<(), Failu
         say(format!("warning: {}", failure.what));
     }
     Err(last)
-}
-
-/// A run for the documents or the private fields of the records.
-struct Further<'a> {
-    is_documents: bool,
-    printer: Printer<'a>,
-    outcome: Outcome,
 }
 
 fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Options, Failure> {
@@ -297,7 +286,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     /// Prints `outcome`, together with those of the `further` closings.
-    fn print(&self, outcome: &Outcome, further: &[Further<'_>]) -> Result<(), Failure> {
+    fn print(&self, outcome: &Outcome, further: &[(Printer<'_>, Outcome)]) -> Result<(), Failure> {
         // The result of a vote takes the place of the outcome, because the output is one document.
         if self.vote.is_some() {
             return Ok(());
@@ -305,12 +294,13 @@ impl Printer<'_> {
 
         let (mut document, mut text) = self.describe(outcome);
         let mut parts = Vec::new();
-        for other in further {
-            let (other_document, other_text) = other.printer.describe(&other.outcome);
+        for (printer, outcome) in further {
+            let is_documents = printer.companion == Some(Contents::Pieces);
+            let (other_document, other_text) = printer.describe(outcome);
 
             // Each writer and set of readers has a closing, so tables would fill many screens.
-            text = if !other.is_documents
-                && let Outcome::WaitingForMembers(closing) | Outcome::Done(closing) = &other.outcome
+            text = if !is_documents
+                && let Outcome::WaitingForMembers(closing) | Outcome::Done(closing) = outcome
             {
                 let prefix = subject::of(&closing.prefix);
                 let agreed = closing.confirmations.iter();
@@ -324,7 +314,7 @@ impl Printer<'_> {
             } else {
                 format!("{}\n\n{other_text}", text.trim_end())
             };
-            if other.is_documents {
+            if is_documents {
                 document["documents"] = other_document;
             } else {
                 parts.push(other_document);
