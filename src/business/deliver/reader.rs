@@ -29,12 +29,7 @@ pub(crate) async fn is_undeclared(plan: &Plan<'_>) -> Result<bool, AskError> {
     };
 
     let prefix = company_readers_prefix(company);
-    let query = Query::Confidential {
-        key: prefix.clone(),
-        reader: None,
-        from: 1,
-        limit: 1,
-    };
+    let query = Query::confidential(prefix.clone());
     let page = plan.members.query(query, plan.trust).await?;
     let list = page.answer.confidential;
     let list = list.filter(|list| list.prefix == prefix && !list.is_removed);

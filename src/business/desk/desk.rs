@@ -14,7 +14,7 @@ use consortium_client::entries::Entries;
 use consortium_client::unstable::{lock, with_id_store};
 use consortium_client::{Client, Keystore};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use consortium_records::{Query, RULEBOOK};
+use consortium_records::Query;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
@@ -165,7 +165,7 @@ impl Desk {
         };
 
         let client = ledger.records_client(key.clone()).await?;
-        let page = client.query(Query::Get(RULEBOOK.into(), None)).await;
+        let page = client.query(Query::rulebook()).await;
         let page = page.map_err(RequestError::from)?;
 
         let files = Files::open(&dir).map_err(|error| StartError::file(&dir, error))?;

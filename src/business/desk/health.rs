@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use consortium_client::unstable::lock;
 use consortium_health::{Limits, Reading, Task};
-use consortium_records::{Query, RULEBOOK};
+use consortium_records::Query;
 use tokio::time::{Instant, sleep};
 
 use crate::desk::Desk;
@@ -80,7 +80,7 @@ impl Health {
         let mut previous: Option<(u64, Instant)> = None;
         loop {
             let asked_at = Instant::now();
-            let page = desk.client.query(Query::Get(RULEBOOK.into(), None)).await;
+            let page = desk.client.query(Query::rulebook()).await;
             let names = desk.ledger.signers_named(from_ref(&desk.signer)).await;
             let applied = desk.mirror.last_known().next_sequence;
             let is_loaded = desk.mirror.is_loaded();

@@ -9,7 +9,7 @@ use consortium_business_procedures::consent::{AnnounceError, ClientConsent};
 use consortium_business_procedures::{Ledger, scopes};
 use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_membership::register::Act;
-use consortium_records::{Query, RULEBOOK, Who};
+use consortium_records::{Query, Who};
 
 use crate::mirror::book_in;
 
@@ -72,10 +72,7 @@ pub async fn run(
         .change_company_readers(std::slice::from_ref(&desk), &[])
         .await?;
 
-    let page = keyring
-        .client()
-        .query(Query::Get(RULEBOOK.into(), None))
-        .await;
+    let page = keyring.client().query(Query::rulebook()).await;
     let book = book_in(page.map_err(ConfidentialError::Client)?);
     let book = book.map_err(|problem| Error::Rulebook(problem.message))?;
 

@@ -163,9 +163,7 @@ fn sees_space(scopes: &Scopes, space: &Space) -> bool {
 fn sees_agreement(scopes: &Scopes, agreement: &Agreement) -> bool {
     let transaction = agreement.outline().into_owned().without_title();
     let transaction = transaction.without_people();
-    let conditions = transaction.conditions.iter().map(|(key, _)| key);
-    let mut keys = conditions.chain(transaction.changes.iter().map(|(key, _)| key));
-    keys.all(|key| scopes.reads(key))
+    transaction.keys().all(|key| scopes.reads(key))
 }
 
 /// Reads one page from a state, for a caller with `scopes` if it may not read everything. Also

@@ -135,7 +135,7 @@ impl Prospects {
         }
 
         let outline = agreement.outline();
-        let keys = outline.changes.iter().map(|(key, _)| key);
+        let keys = outline.changed_keys();
         self.limits
             .get(name)
             .is_some_and(|limit| !limit.permits(keys))

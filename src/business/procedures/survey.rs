@@ -100,12 +100,7 @@ pub async fn containing(
     scan: &Scan<'_>,
     key: Bytes,
 ) -> Result<Option<ConfidentialSpace>, RequestError> {
-    let query = Query::Confidential {
-        key,
-        reader: None,
-        from: 1,
-        limit: 1,
-    };
+    let query = Query::confidential(key);
     let space = scan.answer(query).await?.confidential;
     Ok(space.filter(|space| !space.is_removed))
 }

@@ -6,6 +6,7 @@ use consortium_blocks::is_signer_name;
 use consortium_records::unstable::DERIVED_MARK;
 use consortium_records::{Declarations, DeclaredFields, PARTS_FIELD, Who};
 
+use crate::SpaceTotal;
 use crate::error::Error;
 use crate::field::{Field, Kind};
 use crate::private::PrivateRule;
@@ -159,6 +160,11 @@ impl Rulebook {
     pub(crate) fn space(&self, name: &str) -> &Space {
         let found = self.spaces.iter().find(|space| space.name == name);
         found.expect("the name must be that of a space")
+    }
+
+    /// Returns the totals of all spaces.
+    pub fn totals(&self) -> impl Iterator<Item = &SpaceTotal> {
+        self.spaces().iter().flat_map(|space| &space.totals)
     }
 
     /// Returns the space whose prefix `key` begins with.

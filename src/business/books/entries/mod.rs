@@ -59,7 +59,7 @@ fn was_forgotten(
 
     while let Some(query) = next {
         let answer = page(&query)?.answer;
-        for version in answer.entries.iter().flat_map(|entry| &entry.version) {
+        for version in answer.versions() {
             if version.value.as_deref().and_then(digest_in) == Some(digest) {
                 return Ok(version.is_forgotten);
             }

@@ -120,9 +120,7 @@ pub fn private_keys(operation: &[u8]) -> Vec<Bytes> {
         return Vec::new();
     };
 
-    let read = all.conditions.into_iter().map(|(key, _)| key);
-    let keys = read.chain(all.changes.into_iter().map(|(key, _)| key));
-    keys.filter(|key| is_private(key)).collect()
+    all.keys().filter(|key| is_private(key)).cloned().collect()
 }
 
 /// Returns whether `operation` is a write, other than an agreement, with only confidential keys.

@@ -151,9 +151,7 @@ pub(super) fn has_private_key(transaction: &Transaction) -> bool {
 }
 
 fn first_private_key(transaction: &Transaction) -> Option<&Bytes> {
-    let conditions = transaction.conditions.iter().map(|(key, _)| key);
-    let changes = transaction.changes.iter().map(|(key, _)| key);
-    conditions.chain(changes).find(|key| is_private(key))
+    transaction.keys().find(|key| is_private(key))
 }
 
 /// Returns whether `stored_key` is under `prefix`, may hide a name that is, or is the prefix of a

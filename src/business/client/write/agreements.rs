@@ -125,10 +125,7 @@ impl Client {
     ///
     /// Fails like [`Client::accept`].
     pub async fn accept_update(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
-        let all = agreement.ordinary_terms();
-        let read = all.conditions.iter().map(|(key, _)| key);
-        let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
-        if keys.any(|key| is_private(key)) {
+        if agreement.ordinary_terms().keys().any(|key| is_private(key)) {
             return Err(invalid(
                 "the agreement has a confidential key, so nothing was sent; accept it with \
                  Keyring::accept, which decrypts it first",

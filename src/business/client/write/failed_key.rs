@@ -85,15 +85,13 @@ fn choose(transaction: &Transaction, suspects: &[&Bytes], tried: Option<&DryRun>
         return Some(Bytes::clone(only));
     }
 
-    let conditions = transaction.conditions.iter().map(|(key, _)| key);
-    let mut keys = conditions.chain(transaction.changes.iter().map(|(key, _)| key));
-    let named = keys.nth(tried?.failed.as_ref()?.index);
+    let named = transaction.keys().nth(tried?.failed.as_ref()?.index);
     named.filter(|key| suspects.contains(key)).cloned()
 }
 
 /// Returns the keys that can have caused `result`.
 fn suspects<'a>(transaction: &'a Transaction, result: &Outcome) -> Vec<&'a Bytes> {
-    let changes = transaction.changes.iter().map(|(key, _)| key);
+    let changes = transaction.changed_keys();
     let rejection = rejection_of(result, &Vec::from_iter(changes.clone().cloned()));
     if let Cause::Condition(index) = rejection.cause {
         return Vec::from_iter(transaction.conditions.get(index).map(|(key, _)| key));

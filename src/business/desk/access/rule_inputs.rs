@@ -128,11 +128,7 @@ impl Search<'_> {
         }
 
         // Other keys of this kind only count the writes of the rule's own space.
-        let totals = self
-            .rulebook
-            .spaces()
-            .iter()
-            .flat_map(|space| &space.totals);
+        let totals = self.rulebook.totals();
         for declared in totals.filter(|each| prefix.starts_with(each.total.key_prefix().as_bytes()))
         {
             for field in &declared.inputs {

@@ -337,7 +337,7 @@ impl Desk {
 
         let changes = agreement.ordinary_terms().changes.iter();
         let mut keys = Vec::from_iter(changes.map(|(key, _)| (key, None)));
-        for set in agreement.update.iter().flat_map(|update| &update.sets) {
+        for set in agreement.sets() {
             keys.extend(set.keys.iter().map(|key| (key, Some(set))));
         }
         keys.retain(|(key, set)| is_erasable(key, *set));

@@ -24,7 +24,7 @@ use crate::problem::{Code, Problem};
 use crate::spaces::Book;
 use crate::store::Shelf;
 use crate::writes::journal::{Attempt, Failure, Ticket, outcome_unknown};
-use crate::writes::plan::{Plan, encode, proposal_of, proposed_terms};
+use crate::writes::plan::{Plan, encode, proposed_terms};
 
 const LIFETIME_DEFAULT_S: u32 = 7 * 86_400;
 /// The most drafts of one person or token that wait for approval.
@@ -357,7 +357,7 @@ fn proposal_for(request: &api::Proposal, terms: Update, own: &str) -> Result<Pro
     }
 
     let seconds = request.lifetime_s.unwrap_or(LIFETIME_DEFAULT_S);
-    let mut proposal = proposal_of(terms, parties, seconds);
+    let mut proposal = Proposal::of_terms(parties, seconds, terms);
     if let Some(title) = request.title.as_ref().filter(|title| !title.is_empty()) {
         let titled = proposal.with_title(title);
         proposal = titled.map_err(|error| Code::Invalid.because(error))?;

@@ -11,7 +11,7 @@ use consortium_business_procedures::prospects::Prospects;
 use consortium_client::unstable::{Acceptance, lock};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_records::{Agreement, Operation, Query, Update, Who};
+use consortium_records::{Agreement, Operation, Proposal, Query, Update, Who};
 use consortium_rulebook::PrivateRule;
 use futures_util::future::join_all;
 
@@ -20,7 +20,7 @@ use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::review::unreadable;
 use crate::spaces::Book;
-use crate::writes::plan::{check_types, encode, proposal_of, proposed_terms, terms_of};
+use crate::writes::plan::{check_types, encode, proposed_terms, terms_of};
 use crate::writes::rejection::{self, PROPOSE_AGAIN};
 use crate::writes::trial::TRIAL_SECONDS;
 
@@ -196,12 +196,7 @@ impl Desk {
     /// word, so it stops nobody from trying.
     async fn why_futile(&self, case: &Case) -> Option<String> {
         let space_of = async |key| {
-            let query = Query::Confidential {
-                key,
-                reader: None,
-                from: 1,
-                limit: 1,
-            };
+            let query = Query::confidential(key);
             let page = self.client.query(query).await;
             page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
         };
@@ -227,7 +222,7 @@ impl Desk {
 
         let mut terms = terms_of(agreement);
         terms.transaction = terms.transaction.without_title().without_people();
-        let proposal = proposal_of(terms.clone(), others, TRIAL_SECONDS);
+        let proposal = Proposal::of_terms(others, TRIAL_SECONDS, terms.clone());
         let operation = encode(&Operation::Propose(proposal)).ok()?;
         let tried = self.client.dry_run(&operation).await.ok()?;
         if tried.result.code == 0 {

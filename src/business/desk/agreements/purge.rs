@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consortium_crypto::Digest;
-use consortium_records::{Operation, Transaction};
+use consortium_records::{Operation, Proposal, Transaction};
 use tokio::time::sleep;
 
 use super::case::{Draft, Stage};
@@ -17,7 +17,7 @@ use crate::api::Ending;
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::store::Shelf;
-use crate::writes::plan::{encode, only, proposal_of};
+use crate::writes::plan::encode;
 
 /// The pause after each round, which bounds the work that a series of erasures causes.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -122,7 +122,7 @@ impl Desk {
         }
 
         let old = draft.proposal()?;
-        let proposal = proposal_of(only(stub), old.parties, old.seconds);
+        let proposal = Proposal::new(old.parties, old.seconds, stub);
         draft.operation = hex::encode(encode(&Operation::Propose(proposal))?);
         draft.erasable.clear();
         draft.is_purged = true;

@@ -161,7 +161,7 @@ impl Desk {
             terms.push(put);
         }
 
-        for set in opened.update.iter().flat_map(|update| &update.sets) {
+        for set in opened.sets() {
             for keys in by_space(set, book) {
                 let space = book.space_of(keys[0]);
                 let mut shown = term(Action::Set, &keys);

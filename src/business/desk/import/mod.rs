@@ -429,7 +429,7 @@ fn joined(batches: &[Update]) -> Update {
             .extend_from_slice(&batch.transaction.conditions);
         all.changes.extend_from_slice(&batch.transaction.changes);
     }
-    only(all)
+    all.into()
 }
 
 /// Returns the writes as the changes of a request.

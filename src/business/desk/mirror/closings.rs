@@ -178,7 +178,7 @@ async fn is_served(prefix: &Bytes, entries: &Entries) -> bool {
 
 /// Returns whether a private rule of `space` may need records under the closed `prefix`.
 fn may_need(book: &Rulebook, space: &Space, prefix: &[u8]) -> bool {
-    let mut totals = book.spaces().iter().flat_map(|other| &other.totals);
+    let mut totals = book.totals();
     let is_added_up =
         totals.any(|total| total.is_private && prefix.starts_with(&total.total.source));
 

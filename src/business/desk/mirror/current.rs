@@ -14,7 +14,7 @@ use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
 use consortium_client::Client;
-use consortium_records::{Query, RULEBOOK};
+use consortium_records::Query;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -56,7 +56,7 @@ impl SharedReads {
         }
 
         let number = self.begun_count.fetch_add(1, Ordering::SeqCst) + 1;
-        let page = Box::pin(client.query(Query::Get(RULEBOOK.into(), None))).await;
+        let page = Box::pin(client.query(Query::rulebook())).await;
         let result = page.map(|page| page.sequence).map_err(Problem::of_read);
         *latest = Some((number, result.clone()));
         result

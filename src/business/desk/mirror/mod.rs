@@ -34,7 +34,7 @@ use consortium_client::entries::{Entries, Error};
 use consortium_client::unstable::amid_removal;
 use consortium_client::{Client, Page};
 use consortium_committee::Height;
-use consortium_records::{Query, RULEBOOK};
+use consortium_records::Query;
 use consortium_rulebook::Rulebook;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -293,7 +293,7 @@ impl Mirror {
 /// Returns the rulebook of a state that includes the transactions below `floor`, because nothing
 /// would announce their rulebook again.
 async fn read_book(client: &Client, floor: u64) -> Result<Book, Problem> {
-    let page = client.query(Query::Get(RULEBOOK.into(), None)).await?;
+    let page = client.query(Query::rulebook()).await?;
     if page.sequence < floor {
         return Err(Code::Unavailable.because("the members that responded are behind the ledger"));
     }

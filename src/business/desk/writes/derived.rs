@@ -155,7 +155,7 @@ pub(crate) fn final_key<'k>(
 }
 
 fn spaces_of<'b>(terms: &'b Update, book: &'b Book) -> impl Iterator<Item = &'b Space> {
-    let changed = terms.transaction.changes.iter().map(|(key, _)| key);
+    let changed = terms.transaction.changed_keys();
     changed
         .chain(terms.records())
         .filter_map(|key| book.space_of(key))

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_records::{
-    Agreement, Condition, FieldSet, Operation, Proposal, Transaction, Update, Who,
-};
+use consortium_records::{Agreement, Condition, FieldSet, Operation, Proposal, Update};
 use consortium_rulebook::Space;
 use consortium_sheets::Json;
 use serde_json::value::RawValue;
@@ -158,35 +156,17 @@ pub(crate) fn signed_by(mut terms: Update, person: &str) -> Result<Update, Probl
     Ok(terms)
 }
 
-pub(crate) fn proposal_of(terms: Update, parties: BTreeSet<Who>, seconds: u32) -> Proposal {
-    if terms.sets.is_empty() {
-        return Proposal::new(parties, seconds, terms.transaction);
-    }
-    Proposal::of_update(parties, seconds, terms)
-}
-
 pub(crate) fn terms_of(agreement: &Agreement) -> Update {
     let update = agreement.update.clone();
-    update.unwrap_or_else(|| only(agreement.transaction.clone()))
+    update.unwrap_or_else(|| agreement.transaction.clone().into())
 }
 
 /// Returns the terms of `proposal` without its title.
 pub(crate) fn proposed_terms(proposal: &Proposal) -> Update {
     let update = proposal.update.clone();
-    let mut terms = update.unwrap_or_else(|| only(proposal.transaction.clone()));
+    let mut terms = update.unwrap_or_else(|| proposal.transaction.clone().into());
     terms.transaction = terms.transaction.without_title();
     terms
-}
-
-pub(crate) fn write_of(terms: Update) -> Operation {
-    if terms.sets.is_empty() {
-        return Operation::Transact(terms.transaction);
-    }
-    Operation::Update(terms)
-}
-
-pub(crate) fn only(transaction: Transaction) -> Update {
-    Update::new(transaction, Vec::new())
 }
 
 pub(crate) fn encode(operation: &Operation) -> Result<Bytes, Problem> {

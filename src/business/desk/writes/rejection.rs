@@ -26,9 +26,8 @@ pub(crate) fn of_outcome(
     let reason = outcome.encoding.read(&outcome.value).unwrap_or_default();
     let reason = String::from_utf8_lossy(&reason);
 
-    let changed = terms.transaction.changes.iter().map(|(key, _)| key);
-    let set = terms.sets.iter().flat_map(|set| &set.keys);
-    let keys = Vec::from_iter(changed.chain(set).cloned());
+    let changed = terms.transaction.changed_keys();
+    let keys = Vec::from_iter(changed.chain(terms.records()).cloned());
     let rejection = rejection_of(outcome, &keys);
     let is_named =
         |key: &&Bytes| failed_key == Some(&key[..]) || rejection.key.as_ref() == Some(key);

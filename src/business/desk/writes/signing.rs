@@ -11,7 +11,7 @@ use consortium_records::{Agreement, Operation, Proposal, Update};
 use tokio::time::Instant;
 
 use super::journal::{Failure, key_reused, outcome_unknown};
-use super::plan::{encode, proposal_of, proposed_terms, signed_by, terms_of};
+use super::plan::{encode, proposed_terms, signed_by, terms_of};
 use super::rejection;
 use crate::api::AgreementState;
 use crate::desk::Desk;
@@ -128,7 +128,7 @@ impl Desk {
 /// Returns `proposal` with the names of the `people` who make it.
 fn proposed_by(proposal: &Proposal, people: &str) -> Result<Proposal, Problem> {
     let terms = signed_by(proposed_terms(proposal), people)?;
-    let named = proposal_of(terms, proposal.parties.clone(), proposal.seconds);
+    let named = Proposal::of_terms(proposal.parties.clone(), proposal.seconds, terms);
     match proposal.title() {
         Some(title) => named.with_title(title).map_err(Problem::internal),
         None => Ok(named),

@@ -6,11 +6,11 @@ use std::mem;
 
 use consortium_client::failed_key_of;
 use consortium_client::unstable::erasure_condition;
-use consortium_records::{Condition, FieldSet, Operation, Update, Who};
+use consortium_records::{Condition, FieldSet, Operation, Proposal, Update, Who};
 use consortium_rulebook::Space;
 use consortium_sheets::Json;
 
-use super::plan::{Plan, check_types, encode, proposal_of, write_of};
+use super::plan::{Plan, check_types, encode};
 use super::rejection;
 use crate::access::caller::Caller;
 use crate::api::Change;
@@ -136,9 +136,13 @@ impl Desk {
         }
 
         let operation = encode(&if parties.is_empty() {
-            write_of(terms.clone())
+            Operation::of_terms(terms.clone())
         } else {
-            Operation::Propose(proposal_of(terms.clone(), parties.clone(), TRIAL_SECONDS))
+            Operation::Propose(Proposal::of_terms(
+                parties.clone(),
+                TRIAL_SECONDS,
+                terms.clone(),
+            ))
         })?;
         let tried = Box::pin(self.entries.dry_run(operation.clone())).await;
         let tried = tried.map_err(|error| rejection::of_error(error, terms, book))?;

@@ -47,12 +47,7 @@ impl Plan<'_> {
         key: Bytes,
         state: State,
     ) -> Result<Option<ConfidentialSpace>, Halt> {
-        let query = Query::Confidential {
-            key,
-            reader: None,
-            from: 1,
-            limit: 1,
-        };
+        let query = Query::confidential(key);
         Ok(self.ledger.page(&query, state).await?.answer.confidential)
     }
 }

@@ -116,7 +116,7 @@ pub(crate) async fn writers(
 
     let mut writers = BTreeSet::new();
     each_page(ledger, query, |page| {
-        for version in page.answer.entries.iter().flat_map(|entry| &entry.version) {
+        for version in page.answer.versions() {
             writers.extend(version.signers().map(account_of).map(str::to_owned));
         }
     })

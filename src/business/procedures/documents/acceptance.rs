@@ -136,7 +136,7 @@ pub fn writes(agreement: &Agreement) -> Vec<(Vec<Bytes>, &[u8])> {
     for (key, value) in &agreement.ordinary_terms().changes {
         writes.extend(value.as_deref().map(|value| (vec![key.clone()], value)));
     }
-    for set in agreement.update.iter().flat_map(|update| &update.sets) {
+    for set in agreement.sets() {
         writes.push((set.keys.iter().cloned().collect(), set.fields.as_bytes()));
     }
     writes

@@ -292,7 +292,7 @@ pub fn terms_of(operation: &[u8]) -> Update {
     }
 
     match Operation::from_bytes(operation) {
-        Ok(Operation::Transact(transaction)) => Update::new(transaction, Vec::new()),
+        Ok(Operation::Transact(transaction)) => Update::from(transaction),
         Ok(Operation::Update(update)) => update,
         Ok(_) | Err(_) => terms,
     }
@@ -313,11 +313,7 @@ pub fn with_terms(original: &[u8], terms: Update) -> Result<Bytes, Error> {
             kv::Operation::CompareAndSet { key, old, new }
         }
         Ok(_) | Err(_) => {
-            let operation = if terms.sets.is_empty() {
-                Operation::Transact(terms.transaction)
-            } else {
-                Operation::Update(terms)
-            };
+            let operation = Operation::of_terms(terms);
             let bytes = operation.to_bytes();
             return Ok(bytes.map_err(|why| invalid(why.to_string()))?.into());
         }

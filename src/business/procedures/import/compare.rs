@@ -291,10 +291,7 @@ impl Judge {
         let mut next = (now.number > 1 && !is_ordinary(now)).then_some(history);
         while let Some(query) = next {
             let answer = self.client.query_contents(query.clone()).await?.answer;
-            let mut versions = answer
-                .entries
-                .iter()
-                .filter_map(|entry| entry.version.as_ref());
+            let mut versions = answer.versions();
             if let Some(decisive) =
                 versions.find(|version| version.is_forgotten || is_ordinary(version))
             {

@@ -65,7 +65,7 @@ impl Judge {
         // A stated figure can depend on earlier rows, so only the later steps judge it.
         let inputs = self.without_computed(&row.key, row.value.clone(), &[]);
         let put = Transaction::default().put(row.key.clone(), inputs);
-        let write = Update::new(put, Vec::new());
+        let write = Update::from(put);
         let key = match Box::pin(derived_records(&self.entries, &write)).await {
             Ok(mut records) => match records.pop() {
                 Some(record) => record.key,

@@ -22,7 +22,7 @@ impl Judge {
                 Err(error) => return Err(error.into()),
             };
 
-            for version in page.answer.entries.iter().flat_map(|entry| &entry.version) {
+            for version in page.answer.versions() {
                 if let Ok(Some(open)) = OpenRulebook::from_version(version)
                     && open.deadline_us > page.time_us
                     && let Ok(rulebook) = Rulebook::parse(&open.proposal.text)

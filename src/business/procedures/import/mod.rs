@@ -38,7 +38,7 @@ use consortium_api::Submitted;
 use consortium_blocks::Parameters;
 use consortium_client::entries::{self, Entries};
 use consortium_client::{Client, ClientError, Keystore};
-use consortium_records::{Query, RULEBOOK, Who};
+use consortium_records::{Query, Who};
 use consortium_rulebook::{Rulebook, Space};
 use consortium_sheets::{Entry, Reader, Skipped};
 use tokio::sync::OnceCell;
@@ -232,10 +232,7 @@ impl State {
 pub async fn rulebook(
     client: &Client,
 ) -> Result<Option<Result<Rulebook, consortium_rulebook::Error>>, ClientError> {
-    let page = match client
-        .query_contents(Query::Get(RULEBOOK.into(), None))
-        .await
-    {
+    let page = match client.query_contents(Query::rulebook()).await {
         Ok(page) => page,
         Err(error) if error.is_access_denied() => return Ok(None),
         Err(error) => return Err(error),

@@ -129,8 +129,7 @@ impl<'a> Trials<'a> {
         }
 
         let outline = agreement.outline();
-        let compared = outline.conditions.iter().map(|(key, _)| key);
-        for key in compared.chain(outline.changes.iter().map(|(key, _)| key)) {
+        for key in outline.keys() {
             if let Some(transition) = self.transition_of(key)
                 && let Some(why) = obstacle_in_space(transition)
             {
@@ -187,7 +186,7 @@ impl<'a> Trials<'a> {
         agreement: &Agreement,
     ) -> Result<BTreeMap<Bytes, Option<Bytes>>, Untried> {
         let mut changes = BTreeMap::from_iter(agreement.ordinary_terms().changes.iter().cloned());
-        for set in agreement.update.iter().flat_map(|update| &update.sets) {
+        for set in agreement.sets() {
             for key in &set.keys {
                 // A record that cannot be set is an obstacle whatever the rulebook says.
                 let record = self.value(key).await?;

@@ -20,7 +20,7 @@ const CELLS_FORMAT: u8 = 7;
 
 /// Fails if the ledger's format is too old for a total of `book`.
 pub(super) async fn require_format(records: &Records<'_>, book: &Rulebook) -> Result<(), Error> {
-    let mut totals = book.spaces().iter().flat_map(|space| &space.totals);
+    let mut totals = book.totals();
     let Some(total) = totals.find(|total| total.has_lines_or_cells()) else {
         return Ok(());
     };
@@ -102,7 +102,7 @@ fn stranded_cells(total: &SpaceTotal, old: &SpaceTotal) -> Option<String> {
 }
 
 fn totals_over<'a>(book: &'a Rulebook, source: &Space) -> Vec<&'a SpaceTotal> {
-    let all = book.spaces().iter().flat_map(|space| &space.totals);
+    let all = book.totals();
     all.filter(|total| total.total.source == source.prefix)
         .collect()
 }
@@ -177,7 +177,7 @@ mod tests {
             spaces.moves.fields = {{ to.refers_to = 'accounts', kind = {kind} }}"
         );
         let book = Rulebook::parse(&text).unwrap();
-        let mut totals = book.spaces().iter().flat_map(|space| &space.totals);
+        let mut totals = book.totals();
         totals.next().unwrap().clone()
     }
 

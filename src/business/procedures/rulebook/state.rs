@@ -157,7 +157,7 @@ impl<'a> Records<'a> {
         let query = Query::List(Range::of(RULEBOOK_PROPOSALS), None);
         self.scan
             .each_page(query, |page| {
-                let versions = page.answer.entries.iter().flat_map(|entry| &entry.version);
+                let versions = page.answer.versions();
                 stored.extend(versions.map(|version| (version.clone(), now_us(page))));
             })
             .await?;

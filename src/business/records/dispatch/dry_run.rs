@@ -115,7 +115,7 @@ impl Step<'_, '_> {
         if proposal.update.is_some() {
             self.meter.allow_update();
         }
-        let ordinary = || Update::new(proposal.transaction, Vec::new());
+        let ordinary = || Update::from(proposal.transaction);
         let terms = proposal.update.unwrap_or_else(ordinary);
 
         let mut parties = Vec::from_iter(proposal.parties);
@@ -159,9 +159,7 @@ fn named_keys(operation: &[u8]) -> Option<Vec<Bytes>> {
         }
         all.take_declaration();
 
-        let conditions = all.conditions.into_iter().map(|(key, _)| key);
-        let changes = all.changes.into_iter().map(|(key, _)| key);
-        return Some(conditions.chain(changes).collect());
+        return Some(all.keys().cloned().collect());
     }
 
     match kv::Operation::from_bytes(operation).ok()? {

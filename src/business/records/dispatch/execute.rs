@@ -107,7 +107,7 @@ impl Step<'_, '_> {
             }
             Operation::Propose(proposal) => return self.propose(proposal, bytes),
             Operation::Accept(id, transaction) => {
-                return self.accept(&id, Update::new(transaction, Vec::new()));
+                return self.accept(&id, Update::from(transaction));
             }
             Operation::Update(Update { transaction, sets }) => {
                 let update = |step: &mut Self, all| step.update(Update::new(all, sets));

@@ -17,7 +17,7 @@ use super::paid::Stamp;
 use super::rows::{self, AGREED_UPDATE, AGREEMENT};
 use super::space::Who;
 use super::transaction::{TRANSACT, Transaction};
-use super::update::Update;
+use super::update::{FieldSet, Update};
 
 /// The maximum number of parties that must accept a proposal.
 pub const PARTIES_MAX: usize = 8;
@@ -114,6 +114,14 @@ impl Proposal {
             transaction: update.placeholder(),
             update: Some(update),
         }
+    }
+
+    /// Describes a proposal to execute `terms`, which is one for an update only if they have sets.
+    pub fn of_terms(parties: BTreeSet<Who>, seconds: u32, terms: Update) -> Self {
+        if terms.sets.is_empty() {
+            return Self::new(parties, seconds, terms.transaction);
+        }
+        Self::of_update(parties, seconds, terms)
     }
 
     /// Gives the proposal a title, which is never encrypted. Add all conditions before this.
@@ -260,6 +268,11 @@ impl Agreement {
             Some(update) => &update.transaction,
             None => &self.transaction,
         }
+    }
+
+    /// Returns the sets of the agreement's update. It has none without an update.
+    pub fn sets(&self) -> impl Iterator<Item = &FieldSet> {
+        self.update.iter().flat_map(|update| &update.sets)
     }
 
     /// Returns the agreement's transaction, or the [outline](Update::outline) of its update.

@@ -264,6 +264,15 @@ impl Operation {
         )
     }
 
+    /// Returns the operation that executes `terms`. It is an update only if they have sets, because
+    /// older formats lack updates.
+    pub fn of_terms(terms: Update) -> Self {
+        if terms.sets.is_empty() {
+            return Self::Transact(terms.transaction);
+        }
+        Self::Update(terms)
+    }
+
     /// Returns the operation that accepts `agreement`, which must not
     /// [lack its update](Agreement::lacks_update).
     pub fn acceptance_of(agreement: &Agreement) -> Self {
@@ -322,7 +331,7 @@ impl Operation {
             | Self::Update(_)
             | Self::AcceptUpdate(..) => {
                 let all = self.outline().unwrap_or_default();
-                all.changes.iter().map(|(key, _)| key.clone()).collect()
+                all.changed_keys().cloned().collect()
             }
             Self::CreateSpaceWith(space) => vec![space.prefix.clone()],
             Self::CreateSpace(key, _)

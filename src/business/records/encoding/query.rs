@@ -19,6 +19,7 @@ use super::reader_operations::READERS_MAX;
 use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant, StoredSignature};
 use super::rows::Version;
 use super::rule_rows::RuleVersion;
+use super::rulebook::RULEBOOK;
 use super::space::{self, Space};
 
 /// The maximum number of items in one page of results.
@@ -233,6 +234,21 @@ impl Query {
             version: None,
             at,
         }
+    }
+
+    /// Returns the query for the confidential space that contains `key`, without any grants.
+    pub fn confidential(key: Bytes) -> Self {
+        Self::Confidential {
+            key,
+            reader: None,
+            from: 1,
+            limit: 1,
+        }
+    }
+
+    /// Returns the query for the text of the rulebook that is in effect.
+    pub fn rulebook() -> Self {
+        Self::Get(RULEBOOK.into(), None)
     }
 
     /// Returns whether the query skips the beginning of its result.
@@ -601,6 +617,13 @@ pub struct Answer {
     /// The version at which the next page of a histories query starts, if this page has ended in
     /// the middle of the key in `next`.
     pub next_version: Option<u64>,
+}
+
+impl Answer {
+    /// Returns the versions of the entries, without those that are no longer retained.
+    pub fn versions(&self) -> impl Iterator<Item = &Version> {
+        self.entries.iter().flat_map(|entry| &entry.version)
+    }
 }
 
 /// A key with one of its versions.

@@ -57,6 +57,17 @@ impl Transaction {
         self
     }
 
+    /// Returns the keys of the changes, in their order.
+    pub fn changed_keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        self.changes.iter().map(|(key, _)| key)
+    }
+
+    /// Returns the keys of the conditions, and then those of the changes. A key can appear twice.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let conditions = self.conditions.iter().map(|(key, _)| key);
+        conditions.chain(self.changed_keys())
+    }
+
     pub(crate) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         write_count(self.conditions.len(), out)?;
         for (key, condition) in &self.conditions {

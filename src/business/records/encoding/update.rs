@@ -173,6 +173,12 @@ fn read_text(cursor: &mut Cursor<'_>) -> Result<String, FormError> {
         .into())
 }
 
+impl From<Transaction> for Update {
+    fn from(transaction: Transaction) -> Self {
+        Self::new(transaction, Vec::new())
+    }
+}
+
 impl From<FieldSet> for Update {
     fn from(set: FieldSet) -> Self {
         Self::new(Transaction::default(), vec![set])
@@ -260,7 +266,7 @@ impl Update {
             set.patch()?;
         }
 
-        let changed = ordinary.changes.iter().map(|(key, _)| key);
+        let changed = ordinary.changed_keys();
         let mut keys = Vec::from_iter(self.records().chain(changed));
         keys.sort();
         let is_each_once = keys.is_sorted_by(|one, next| one < next);

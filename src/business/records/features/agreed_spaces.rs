@@ -139,7 +139,7 @@ impl Step<'_, '_> {
             .iter()
             .filter(move |condition| !has_people || person_in(condition).is_none())
             .map(|(key, _)| key);
-        let changes = all.changes.iter().map(|(key, _)| key);
+        let changes = all.changed_keys();
         let records = agreement.update.iter().flat_map(Update::records);
         conditions.chain(changes).chain(records)
     }

@@ -175,7 +175,7 @@ impl Step<'_, '_> {
             own_stamp.person = terms.transaction.take_added_person(agreed);
         }
 
-        let sets = agreement.update.iter().flat_map(|update| &update.sets);
+        let sets = agreement.sets();
         if *agreement.ordinary_terms() != terms.transaction || !sets.eq(&terms.sets) {
             return Err(rejection("the agreement has another transaction"));
         }

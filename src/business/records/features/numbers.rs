@@ -96,7 +96,7 @@ impl Step<'_, '_> {
     }
 
     fn may_have_open_keys(&self, transaction: &Transaction) -> bool {
-        let keys = || transaction.changes.iter().map(|(key, _)| key);
+        let keys = || transaction.changed_keys();
 
         // The followers of votes and of shared tables expect results without numbers.
         keys().any(|key| key.ends_with(b"}"))

@@ -22,7 +22,7 @@ pub(super) fn check_agrees(
         return Ok(());
     };
 
-    let mut keys = Vec::from_iter(transaction.changes.iter().map(|(key, _)| key.clone()));
+    let mut keys = Vec::from_iter(transaction.changed_keys().cloned());
     if signers.rules().has(Feature::PrivateFields) {
         keys = keys_for_rights(keys);
     }

@@ -98,7 +98,7 @@ fn public_total_of<'a>(
     space: &Space,
     rule: &PrivateRule,
 ) -> Option<(&'a str, &'a str)> {
-    for total in book.spaces().iter().flat_map(|other| &other.totals) {
+    for total in book.totals() {
         if total.is_private || total.source != space.name {
             continue;
         }

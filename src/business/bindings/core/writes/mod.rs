@@ -300,7 +300,7 @@ fn with_new_readers(entries: &Entries, submitted: Submitted) -> Result<Done, Err
 
 async fn dry_run(connection: &Connection, transaction: Transaction) -> Result<Value, Error> {
     require_key(connection)?;
-    let keys = Vec::from_iter(transaction.changes.iter().map(|(key, _)| key.clone()));
+    let keys = Vec::from_iter(transaction.changed_keys().cloned());
     let operation = encode(&Operation::Transact(transaction))?;
     let tried = connection.entries.dry_run(operation.clone()).await?;
 

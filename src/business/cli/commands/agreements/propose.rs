@@ -185,11 +185,7 @@ async fn try_first(
 /// Encodes the proposal of `terms`, which are an ordinary transaction if they have no sets.
 fn proposal(args: &ProposeArgs, terms: Update) -> Result<Bytes, Failure> {
     let parties = args.with.iter().cloned().collect();
-    let mut proposal = if terms.sets.is_empty() {
-        Proposal::new(parties, args.seconds, terms.transaction)
-    } else {
-        Proposal::of_update(parties, args.seconds, terms)
-    };
+    let mut proposal = Proposal::of_terms(parties, args.seconds, terms);
 
     if let Some(title) = &args.title {
         let titled = proposal.with_title(title);
@@ -234,5 +230,5 @@ fn terms_of(args: &ProposeArgs) -> Result<Update, Failure> {
             }
         }
     };
-    Ok(Update::new(transaction, Vec::new()))
+    Ok(Update::from(transaction))
 }

@@ -61,12 +61,7 @@ pub(super) async fn count_agreements(api: &Api, health: &Health, limit: Duration
     let page = member.query(query(&name), &rules).await.ok()?;
 
     let space_of = async |key| {
-        let query = Query::Confidential {
-            key,
-            reader: None,
-            from: 1,
-            limit: 1,
-        };
+        let query = Query::confidential(key);
         let page = member.query(query, &rules).await;
         page.map(|page| page.answer.confidential.filter(|space| !space.is_removed))
     };

@@ -179,7 +179,7 @@ async fn print_agreed(
     let mut items = 0;
     let mut has_parts = false;
     loop {
-        let versions = page.answer.entries.iter().flat_map(|entry| &entry.version);
+        let versions = page.answer.versions();
         has_parts |= versions
             .flat_map(|version| &version.value)
             .any(|value| references_in(value).is_some());

@@ -250,12 +250,7 @@ async fn check(keyring: &Keyring, submitted: &Submitted) -> Result<(), Failure> 
 }
 
 async fn print(common: &Common, reader: &Reader, prefix: Bytes) -> Result<(), Failure> {
-    let query = Query::Confidential {
-        key: prefix.clone(),
-        reader: None,
-        from: 1,
-        limit: 1,
-    };
+    let query = Query::confidential(prefix.clone());
     let Some(space) = reader.first(query).await?.answer.confidential else {
         return Err(Failure::refused(
             ErrorName::NoConfidentialSpace,

@@ -177,9 +177,7 @@ pub(crate) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
         Ok(other) => return other.keys(),
         Err(_) => return keys_in_kv(operation),
     };
-    let read = all.conditions.into_iter().map(|(key, _)| key);
-    read.chain(all.changes.into_iter().map(|(key, _)| key))
-        .collect()
+    all.keys().cloned().collect()
 }
 
 fn expects_value(operation: &[u8]) -> bool {

@@ -11,11 +11,7 @@ use crate::shared::writer::Writer;
 
 /// Encodes `update`, as an ordinary transaction if it has no sets.
 pub(super) fn encode(update: Update) -> Result<Bytes, Failure> {
-    let operation = if update.sets.is_empty() {
-        Operation::Transact(update.transaction)
-    } else {
-        Operation::Update(update)
-    };
+    let operation = Operation::of_terms(update);
 
     let bytes = operation.to_bytes().map(Bytes::from);
     bytes.map_err(|why| Failure::usage(ErrorName::InvalidOperation, why, UPDATE_LIMITS))

@@ -186,8 +186,7 @@ impl ReadSource {
             return;
         }
 
-        let entries = page.answer.entries.iter();
-        let mut versions = entries.filter_map(|entry| entry.version.as_ref());
+        let mut versions = page.answer.versions();
         if versions.any(|version| version.time_us <= genesis.founded_us) {
             say(format!(
                 "note: versions up to {} were inherited from an earlier ledger, and have its \
@@ -235,7 +234,7 @@ fn has_records_with_parts(book: &Book, prefix: &[u8]) -> bool {
         return false;
     };
 
-    let versions = page.answer.entries.iter().flat_map(|entry| &entry.version);
+    let versions = page.answer.versions();
     let mut values = versions.flat_map(|version| &version.value);
     values.any(|value| references_in(value).is_some())
 }

@@ -82,6 +82,7 @@ pub(crate) fn proved_values(answer: &Answer, time_us: u64) -> Vec<ProvedValue> {
     let executed =
         agreements.filter(|agreement| agreement.state_at(time_us) == AgreementState::Executed);
     for (keys, value) in executed.flat_map(acceptance::writes) {
+        // All records of a set get the same fields, so the first one stands for them.
         values.extend(keys.first().map(|key| ProvedValue::new(key, value, None)));
     }
     values

@@ -163,7 +163,7 @@ fn describe(proved: &ProvedAnswer, header: &Header) -> (String, String) {
     }
 
     let items = if is_history {
-        let versions = answer.entries.iter().flat_map(|entry| &entry.version);
+        let versions = answer.versions();
         let keys = answer.entries.chunk_by(|one, next| one.key == next.key);
         let versions = counted(versions.count(), "retained version");
         format!("{versions} of {}", counted(keys.count(), "key"))

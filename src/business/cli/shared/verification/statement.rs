@@ -76,11 +76,11 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
             items(answer.entries.len(), "retained version") + &first.unwrap_or_default()
         }
         Query::Histories { .. } => {
-            let versions = answer.entries.iter().flat_map(|entry| &entry.version);
+            let versions = answer.versions();
             items(versions.count(), "retained version")
         }
         Query::List(..) => {
-            let known = answer.entries.iter().flat_map(|entry| &entry.version);
+            let known = answer.versions();
             let mut text = items(answer.entries.len(), "key");
             if known.count() < answer.entries.len() {
                 text += " A key marked (not kept) may have had no value at that time.";

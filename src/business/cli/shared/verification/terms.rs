@@ -244,12 +244,7 @@ fn agreement_lines(agreement: &Agreement, time_us: u64) -> Lines {
         lines.push(("title", terminal::quoted(title)));
     }
     lines.push(("transaction", transaction(agreement, usize::MAX)));
-    for (index, set) in agreement
-        .update
-        .iter()
-        .flat_map(|update| &update.sets)
-        .enumerate()
-    {
+    for (index, set) in agreement.sets().enumerate() {
         let keys = Vec::from_iter(set.keys.iter().map(|key| quoted(key)));
         lines.push((
             "records",

@@ -361,7 +361,7 @@ impl Entries {
     /// party in advance what the ledger would answer.
     #[crate::compiled_once]
     pub(super) async fn refuse_erased(&self, terms: &Transaction) -> Result<(), Error> {
-        let changed = terms.changes.iter().map(|(key, _)| key);
+        let changed = terms.changed_keys();
         let erasable = changed.filter(|key| has_erasable_value(terms, key));
         let keys = BTreeSet::from_iter(
             erasable.map(|key| key.slice_ref(record_of_part(key).unwrap_or(key))),

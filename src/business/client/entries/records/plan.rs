@@ -58,7 +58,7 @@ impl Plan {
 
     /// Returns the keys that it changes, apart from the parts.
     pub(super) fn keys(&self) -> Vec<Bytes> {
-        let changed = self.transaction.changes.iter().map(|(key, _)| key);
+        let changed = self.transaction.changed_keys();
         let set = self.form.sets().iter().flat_map(|set| &set.keys);
         changed.chain(set).cloned().collect()
     }

@@ -43,11 +43,7 @@ pub async fn derived_records(
         marked: &marked,
     };
 
-    let operation = if write.sets.is_empty() {
-        Operation::Transact(write.transaction.clone())
-    } else {
-        Operation::Update(write.clone())
-    };
+    let operation = Operation::of_terms(write.clone());
     let operation = operation.to_bytes().map_err(Error::invalid)?;
     let request = Request::new(&operation, terms, Digest::ZERO, None)?;
 

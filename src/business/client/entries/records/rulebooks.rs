@@ -325,11 +325,7 @@ impl Entries {
         let mut blocks = Adoptions::new();
         let mut next = Some(first);
         while let Some(page) = next {
-            let versions = page
-                .answer
-                .entries
-                .iter()
-                .filter_map(|entry| entry.version.as_ref());
+            let versions = page.answer.versions();
             for version in versions {
                 let value = version.value.as_deref();
                 let parties = value.and_then(RulebookParties::from_value);

@@ -160,7 +160,7 @@ impl SavedSums {
 /// Returns the private totals of `book` over the group with this counter.
 fn totals_over<'a>(book: &'a Rulebook, counter_key: &[u8]) -> Vec<PrivateTotal<'a>> {
     let mut totals = Vec::new();
-    for declared in book.spaces().iter().flat_map(|space| &space.totals) {
+    for declared in book.totals() {
         if declared.is_private
             && let Some(group) =
                 counter_key.strip_prefix(declared.counter().key_prefix().as_bytes())
@@ -173,7 +173,7 @@ fn totals_over<'a>(book: &'a Rulebook, counter_key: &[u8]) -> Vec<PrivateTotal<'
 }
 
 fn has_private_total(book: &Rulebook) -> bool {
-    let mut totals = book.spaces().iter().flat_map(|space| &space.totals);
+    let mut totals = book.totals();
     totals.any(|total| total.is_private)
 }
 

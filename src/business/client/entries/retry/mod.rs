@@ -31,7 +31,7 @@ use consortium_committee::Height;
 use consortium_engine_client::unstable::{
     Attempt, Fate, Likeness, Recalled, Trace, Verdict, decide, in_doubt,
 };
-use consortium_records::{Condition, Query, RULEBOOK};
+use consortium_records::{Condition, Query};
 
 use self::compare::{Comparison, Rebuilt};
 use self::errors::may_hide_attempt;
@@ -283,7 +283,7 @@ impl Entries {
             return Ok(known);
         }
 
-        let read = writer.client.query(Query::Get(RULEBOOK.into(), None));
+        let read = writer.client.query(Query::rulebook());
         match Box::pin(read).await {
             Ok(page) => Ok(page.height),
             Err(

@@ -50,7 +50,7 @@ impl Terms {
 
     /// Returns the keys that the terms would change whatever those hold by then.
     fn unconditional_keys(&self) -> Vec<Bytes> {
-        let changed = self.transaction.changes.iter().map(|(key, _)| key);
+        let changed = self.transaction.changed_keys();
 
         // The expected values are a JSON object, which has a colon unless it is empty.
         let sets = self.form.sets().iter();

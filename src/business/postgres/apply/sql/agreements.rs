@@ -344,7 +344,7 @@ async fn open(
     update: Option<Update>,
     proposer: &PublicKey,
 ) -> Result<(Result<Update, String>, HiddenTerms), Halt> {
-    let mut terms = update.unwrap_or_else(|| Update::new(transaction, Vec::new()));
+    let mut terms = update.unwrap_or_else(|| Update::from(transaction));
     if terms::expanded_bytes(&terms) > terms::EXPANDED_BYTES_MAX {
         return Ok((Err(TOO_LARGE.into()), HiddenTerms::default()));
     }

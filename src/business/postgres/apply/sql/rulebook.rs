@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consortium_records::{Query, RULEBOOK};
+use consortium_records::Query;
 use consortium_rulebook::Rulebook;
 use tokio::time::Instant;
 use tokio_postgres::Client;
@@ -72,7 +72,7 @@ impl<'a> Declarations<'a> {
 
     /// Reads the rulebook, and returns whether it has changed.
     async fn read(&mut self, floor: u64) -> Result<bool, Halt> {
-        let query = Query::Get(RULEBOOK.into(), None);
+        let query = Query::rulebook();
         let mut page = self.plan.ledger.page(&query, State::Since(floor)).await?;
         let version = page.answer.entries.pop().and_then(|entry| entry.version);
         let text = version.and_then(|version| version.value).map(Vec::from);

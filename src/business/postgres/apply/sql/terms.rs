@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn terms_show_json_values_as_json_and_fall_back_to_text_and_then_hex() {
         let parsed = |all| {
-            let json = to_json(&Update::new(all, Vec::new()));
+            let json = to_json(&Update::from(all));
             serde_json::from_str::<Value>(&json).unwrap()
         };
         let all = Transaction::default().only_if("a", Condition::Version(2));

@@ -197,9 +197,7 @@ impl Request {
         }
 
         let all = self.given_terms().unwrap_or_default().outline();
-        let read = all.conditions.into_iter().map(|(key, _)| key);
-        read.chain(all.changes.into_iter().map(|(key, _)| key))
-            .collect()
+        all.keys().cloned().collect()
     }
 
     /// Returns the terms, if the request has a valid transaction.
@@ -296,11 +294,7 @@ impl Request {
             "forget" => whole(Operation::Forget(Bytes::copy_from_slice(key))),
             "transact" | "set" => {
                 let terms = Box::pin(arguments.terms(key, value, keyring, floor)).await?;
-                whole(if terms.sets.is_empty() {
-                    Operation::Transact(terms.transaction)
-                } else {
-                    Operation::Update(terms)
-                })
+                whole(Operation::of_terms(terms))
             }
             "propose" => {
                 let parties = arguments.parties.iter().map(|party| party.parse());
@@ -309,11 +303,7 @@ impl Request {
                 let title = arguments.take_title()?;
                 let terms = Box::pin(arguments.terms(key, value, keyring, floor)).await?;
 
-                let mut proposal = if terms.sets.is_empty() {
-                    Proposal::new(parties, seconds, terms.transaction)
-                } else {
-                    Proposal::of_update(parties, seconds, terms)
-                };
+                let mut proposal = Proposal::of_terms(parties, seconds, terms);
                 if let Some(title) = title {
                     proposal = proposal.with_title(&title).map_err(invalid)?;
                 }
@@ -372,7 +362,7 @@ impl Arguments {
     ) -> Result<Update, Unsent> {
         let Some(given) = &self.transaction else {
             let put = Transaction::default().put(key.to_vec(), value.to_vec());
-            return Ok(Update::new(put, Vec::new()));
+            return Ok(Update::from(put));
         };
 
         let entries = keyring.client().entries();
@@ -407,7 +397,7 @@ pub(super) fn empty_operation() -> Bytes {
 pub(super) fn created_key(operation: &[u8], result: &[u8]) -> Option<String> {
     let signed = transaction_of(operation);
     let all = signed.clone().numbered(result)?;
-    let keys = all.changes.iter().map(|(key, _)| key);
+    let keys = all.changed_keys();
     let [key] = Vec::from_iter(keys.filter(|key| record_of_part(key).is_none()))[..] else {
         return None;
     };
