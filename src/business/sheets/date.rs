@@ -14,6 +14,8 @@ use crate::time::Time;
 const YEARS: RangeInclusive<i16> = 1800..=2199;
 /// ERP systems use the end of these years for "never".
 const ENDLESS_YEARS: [i16; 2] = [2999, 9999];
+/// The present years of the Islamic and Persian calendars, and of the Buddhist one.
+const OTHER_CALENDARS: [RangeInclusive<i16>; 2] = [1250..=1550, 2400..=2700];
 /// No date with a time is longer.
 pub(crate) const BYTES_MAX: usize = 128;
 
@@ -71,7 +73,12 @@ fn day_of(date: &str, order: Order, locale: Option<Locale>) -> Option<civil::Dat
     if first.len() == 4 && date.chars().all(|c| is_separator(c) || !c.is_ascii()) {
         let is_iso = matches!(date.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _]);
         let year = if is_iso {
-            first.parse().ok()
+            let is_local = locale.is_some_and(|locale| !locale.is_english());
+            let is_foreign = |year: &i16| OTHER_CALENDARS.iter().any(|years| years.contains(year));
+            first
+                .parse()
+                .ok()
+                .filter(|year| !(is_local && is_foreign(year)))
         } else {
             year_of(first)
         };
@@ -106,9 +113,13 @@ fn year_of(digits: &str) -> Option<i16> {
     match (digits.len(), digits.parse::<i16>().ok()?) {
         (2, year @ 0..50) => Some(2000 + year),
         (2, year @ 70..) => Some(1900 + year),
-        (4, year) if YEARS.contains(&year) || ENDLESS_YEARS.contains(&year) => Some(year),
+        (4, year) if is_likely_year(year) => Some(year),
         _ => None,
     }
+}
+
+pub(crate) fn is_likely_year(year: i16) -> bool {
+    YEARS.contains(&year) || ENDLESS_YEARS.contains(&year)
 }
 
 fn checked(year: i16, month: i8, day: &str) -> Option<civil::Date> {

@@ -70,6 +70,8 @@ pub enum Problem {
     NoField { name: String },
     #[error("an export cannot get other columns, or a key from several columns")]
     ReshapedExport,
+    #[error("this workbook from a desk has lost the hidden column that tells what was edited")]
+    Unstamped,
     #[error("no column is named {}. The columns seem to be: {found}", shown(name))]
     NoColumn { name: String, found: String },
     #[error("two columns are named {}", shown(name))]
@@ -296,6 +298,7 @@ impl Problem {
                 &format!("add --types {types:?}, with `text` for any that must stay as written"),
                 &format!("choose the types of their columns, such as {types:?}"),
             ),
+            Self::Unstamped => "export the list again, and keep its hidden columns".into(),
             Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()

@@ -426,7 +426,7 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
     assert_eq!(
         bills[0][..7],
         [
-            "Key",
+            "Key (exported)",
             "Payee",
             "Town",
             "Net sum (GBP)",
@@ -461,7 +461,7 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
     assert_eq!(
         narrow[1][0],
         [
-            "Key",
+            "Key (exported)",
             "Payee",
             "Town",
             "Day",

@@ -201,7 +201,21 @@ impl EditedList {
 
         // A row that was added, or copied and given another key, describes a new record.
         let mut key_fields = options.template().into_iter().flat_map(|key| key.fields());
-        if !stamp.has(&Mark::Key(&key)) || key_fields.any(|name| edited.contains_key(name)) {
+        let has_new_key_field = key_fields.any(|name| edited.contains_key(name));
+        let has_new_key = !stamp.has(&Mark::Key(&key));
+        if has_new_key || has_new_key_field {
+            if let Some(template) = options.template()
+                && !has_new_key_field
+                && !name.is_empty()
+            {
+                let problem = Problem::Mismatch {
+                    column: KEY_HEADING.into(),
+                    what: format!("the edited key {}", shown(name)),
+                    expected: format!("the key follows from the fields in {template}"),
+                };
+                return Err(problem.at(row.line));
+            }
+
             let value = lack.map_or_else(|| Ok(object_of(&values)), Err);
             let name = Ok(tidy(name).as_bytes().to_vec());
             let mut entry = Entry::of(row.line, name, value, options)?;

@@ -16,9 +16,10 @@ use self::edit::{EditedList, STAMP_HEADING};
 pub(crate) use self::fields::FIELD;
 use self::fields::Listing;
 pub use self::fields::{Fields, HEADINGS, RECORD_HEADINGS};
+use self::workbook::KEY_HEADING;
 pub(crate) use self::workbook::READ_ONLY;
 pub use self::workbook::{ListCell, ListColumn, ListWriter, PLACEHOLDERS, WorkbookError};
-use crate::error::Error;
+use crate::error::{Error, Problem};
 use crate::header::Header;
 use crate::options::Options;
 use crate::reader::Entry;
@@ -37,6 +38,7 @@ pub(crate) fn is_export(names: &[String]) -> bool {
         || names == HEADINGS
         || names == RECORD_HEADINGS
         || names.contains(&field_name(STAMP_HEADING))
+        || names.contains(&field_name(KEY_HEADING))
 }
 
 impl Export {
@@ -52,6 +54,9 @@ impl Export {
         Ok(Some(
             match names.iter().position(|name| *name == stamp_name) {
                 Some(index) => Self::EditedList(EditedList::new(header, index, options)?),
+                None if names.contains(&field_name(KEY_HEADING)) => {
+                    return Err(Problem::Unstamped.into());
+                }
                 None => Self::Listing(Box::new(Listing::new(header, &names, options)?)),
             },
         ))

@@ -16,7 +16,8 @@ use crate::json::{self, Object};
 use crate::notation::{Notation, heading_of};
 use crate::number::{DIGITS_MAX, written_out};
 
-pub(super) const KEY_HEADING: &str = "Key";
+/// It marks the workbook as an export even if somebody deletes the stamps.
+pub(super) const KEY_HEADING: &str = "Key (exported)";
 /// The texts for values that the desk lacks, which must not look like no value.
 pub const PLACEHOLDERS: [&str; 4] = ["(erased)", "(private)", "(in breach)", "(not available)"];
 /// These two limits bound the memory of a workbook, which is built as a whole.

@@ -171,6 +171,7 @@ impl Notation {
         let order = self.order;
         if order == local_order
             && let Some(date) = self.shown_date(&text)
+            && date::is_likely_year(date.day.year())
         {
             return Ok(date);
         }

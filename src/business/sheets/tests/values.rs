@@ -129,6 +129,8 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
         ("de", "due", "4. Mrz 26", Some("2026-03-04")),
         ("es", "due", "4 de marzo de 2026", Some("2026-03-04")),
         ("en-PR", "due", "03/04/2026", None),
+        ("ar-SA", "due", "14/03/1447", None),
+        ("th-TH", "due", "2569-03-14", None),
         ("", "sent", "2027-03-28 01:30", None),
         ("", "sent", "2027-10-31 01:30", None),
     ] {
@@ -566,4 +568,28 @@ fn a_copied_row_becomes_a_record_only_with_all_its_columns() {
 
     let other = Rulebook::parse(&RULEBOOK.replace("count =", "pieces =")).unwrap();
     assert!(imported(&file, &other, Locale::COMMAS, &zone)[0].is_err());
+}
+
+#[test]
+fn a_workbook_without_its_stamps_or_with_an_edited_key_is_refused() {
+    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let zone = Zone::default();
+    let records = [r#"{"id":"000"}"#.into()];
+    let file = workbook_of(&book, &[field(&book, "id")], &zone, &records);
+
+    let other_key = typed_into(&file, (1, 0), "OTHER");
+    assert!(imported(&other_key, &book, Locale::COMMAS, &zone)[0].is_err());
+
+    let options = Options {
+        prefix: "bills/".into(),
+        rulebook: Some(book),
+        omitted: vec!["key".into()],
+        ..Options::default()
+    };
+    let unstamped = typed_into(&file, (0, 3), "");
+    let error = Reader::open(Cursor::new(unstamped), options).err().unwrap();
+    assert!(
+        matches!(*error.problem, crate::Problem::Unstamped),
+        "{error}"
+    );
 }
