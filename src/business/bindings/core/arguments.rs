@@ -43,7 +43,7 @@ impl Arguments {
         Ok(Self(given))
     }
 
-    fn finish(self) -> Result<(), Error> {
+    pub(crate) fn finish(self) -> Result<(), Error> {
         match self.0.first() {
             Some((name, _)) => Err(Error::invalid(format!("unexpected argument '{name}'"))),
             None => Ok(()),
