@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use consortium_client::unstable::lock;
+use consortium_client::unstable::lock;
 use consortium_crypto::Digest;
 
 use crate::access::caller::Caller;
 use crate::api::ImportProgress;
-use crate::desk::lock;
 use crate::problem::{Code, Problem};
 
 #[derive(Default)]

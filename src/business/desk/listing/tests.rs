@@ -49,7 +49,10 @@ fn find<'a>(
     view: &'a View<'a>,
 ) -> Found<'a> {
     let conditions = Conditions::of(selection, book, view, table).ok().unwrap();
-    let column = Column::of_order(&selection.sort, view).ok().unwrap();
+    let column = match selection.sort.trim_start_matches('-') {
+        "" => Column::Key,
+        name => Column::named(name, view).ok().unwrap(),
+    };
     Found::in_sections(table.sections(&conditions.range), conditions, column)
 }
 

@@ -587,7 +587,10 @@ fn a_workbook_without_its_stamps_or_with_an_edited_key_is_refused() {
         ..Options::default()
     };
     let unstamped = typed_into(&file, (0, 3), "");
-    let error = Reader::open(Cursor::new(unstamped), options).err().unwrap();
+    let error = Preview::of(Cursor::new(unstamped), options)
+        .and_then(Reader::new)
+        .err()
+        .unwrap();
     assert!(
         matches!(*error.problem, crate::Problem::Unstamped),
         "{error}"
