@@ -35,7 +35,6 @@ use crate::problem::{Code, Problem};
 use crate::spaces::{Book, short_key, text_of};
 use crate::store::random;
 use crate::writes::journal::Failure;
-use crate::writes::plan::only;
 
 pub(crate) const FILE_BYTES_MAX: usize = 8 << 20;
 const ROWS_MAX: usize = 10_000;
@@ -709,7 +708,7 @@ fn batches(rows: &[Entry], decisions: &[Decision]) -> Vec<Update> {
         let batch = batch.only_if(row.key.clone(), Condition::Version(version));
         batches.push(batch.put(row.key.clone(), value.clone()));
     }
-    batches.into_iter().map(only).collect()
+    batches.into_iter().map(Update::from).collect()
 }
 
 fn show_problem(mut problem: Problem, rows: &[Entry], space: &Space) -> RowProblem {
