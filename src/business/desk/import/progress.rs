@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use consortium_client::unstable::lock;
-use consortium_client::unstable::lock;
 use consortium_crypto::Digest;
 
 use crate::access::caller::Caller;
