@@ -220,6 +220,7 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         assert_eq!(proved["answers"][0]["entries"], history["entries"]);
     }
     // It also supplies a copy that is made after the drop.
+    place.give_archive("ledger/member-3", "late");
     let late = offline(&format!("space close i/26/ --api {apis}"), "late");
     assert_eq!(
         column(&run(3, &late), "confirmations", "member")
