@@ -47,6 +47,7 @@ readers = ["alice/desk", "bob"]
 owner = "alice/desk"
 writers = ["alice"]
 forgettable = true
+fields.name = "text"
 
 [spaces.bills]
 owner = "alice"
@@ -177,7 +178,7 @@ test("an edit changes only what was typed, and a record can be deleted", async (
   await user.click("Open a deleted record");
   await user.sees(/still obsolete.*only the owner alice can erase this, with .consortium forget/is);
 
-  await runAs("alice", "submit", "put", "guests/1", "Grace");
+  await runAs("alice", "submit", "put", "guests/1", JSON.stringify({ name: "Grace" }));
   await runAs("alice", "submit", "del", "guests/1");
   await user.visit("record/guests/1", /This record does not exist/);
   await user.click("Erase…");
