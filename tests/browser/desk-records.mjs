@@ -186,7 +186,7 @@ test("an edit changes only what was typed, and a record can be deleted", async (
   await user.seesInDialog(/Nothing is erased yet.*Two people must approve/s);
   await user.picture("erase-second");
   await user.click("OK");
-  await user.sees(/Grace/);
+  await user.sees(/Version 1.*All fields/s);
 });
 
 test("a filter refuses a number in the notation of another country", async () => {
