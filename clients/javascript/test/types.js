@@ -63,6 +63,8 @@ test("the main entry point imports nothing from Node.js", () => {
   for (const file of pending) {
     const source = readFileSync(path(`../${file}`), "utf8");
     for (const { fileName } of ts.preProcessFile(source).importedFiles) {
+      // The libraries for cryptography run in a browser too.
+      if (fileName.startsWith("@noble/")) continue;
       assert.match(fileName, /^\.\//, file);
       pending.add(fileName);
     }
