@@ -200,9 +200,7 @@ async fn print(common: &Common, args: &ShowArgs) -> Result<(), Failure> {
             Err(Error::Confidential(ConfidentialError::Forgotten { .. }))
                 if args.proof.is_some() =>
             {
-                say(
-                    "note: the terms are not decrypted, because one of their values was erased",
-                );
+                say("note: the terms are not decrypted, because one of their values was erased");
                 agreement.clone()
             }
             plain => writer.explain(plain)?,
