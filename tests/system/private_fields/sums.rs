@@ -37,6 +37,9 @@ fields.increase = { type = "integer", computed = "application.gross - order.cert
 const MONTHS: usize = 12;
 /// A listing of this many bills, and one of their parts, take three pages each.
 const LARGE: usize = 600;
+/// On a busy machine, a write asks further members and refreshes its caches, which varies its
+/// requests by this many. Reading the further pages of a large total would add at least seven.
+const REQUESTS_SPREAD: usize = 4;
 const BILLS_PER_TRANSACTION: usize = 50;
 
 /// Returns the number of requests that the members answer during `work`.
@@ -131,7 +134,10 @@ async fn a_write_costs_the_same_however_many_records_its_total_has() {
         let small = cost_of_bill(&ledger, running, "S", 10 + first..=12 + first).await;
         let numbers = LARGE + first..=LARGE + first + 2;
         let large = cost_of_bill(&ledger, running, "L", numbers).await;
-        assert!(large <= small + 1, "{large} instead of {small}");
+        assert!(
+            large <= small + REQUESTS_SPREAD,
+            "{large} instead of {small}"
+        );
     }
 
     another_order_adds_nothing_to_a_total(&alice).await;
