@@ -207,8 +207,8 @@ impl Column {
 
     fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
         let unit = unit_code(unit);
-        let declared = self.declared_unit().filter(|_| !unit.is_empty());
-        if let Some(declared) = declared
+        if let Some(declared) = self.declared_unit()
+            && !unit.is_empty()
             && !amount::can_mean(unit, declared)
         {
             return Err(Problem::Mismatch {

@@ -70,7 +70,10 @@ fn day_of(date: &str, order: Order, locale: Option<Locale>) -> Option<civil::Dat
     let [first, second, third]: [&str; 3] = numbers[..].try_into().ok()?;
     let is_separator = |c: char| c.is_ascii_digit() || "/.-, ".contains(c);
     let has_fillers = meaning.is_some() && !letters.is_empty();
-    if first.len() == 4 && date.chars().all(|c| is_separator(c) || !c.is_ascii()) {
+    // Any other word could change the meaning, as one for the afternoon does before a time.
+    let has_only_units = has_fillers || letters.chars().all(|c| "年月日년월일".contains(c));
+    if first.len() == 4 && has_only_units && date.chars().all(|c| is_separator(c) || !c.is_ascii())
+    {
         let is_iso = matches!(date.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _]);
         let year = if is_iso {
             let is_local = locale.is_some_and(|locale| !locale.is_english());
@@ -159,5 +162,19 @@ fn split_time(cell: &str) -> Option<(&str, &str)> {
             Some(cell.split_at(date.len()))
         }
         Some(_) | None => Some((cell, "")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_word_before_a_time_is_not_passed_over() {
+        for (tag, word) in [("ko-KR", "오후"), ("zh-TW", "下午"), ("ja-JP", "午後")] {
+            let read = |cell: &str| parse(cell, Order::DayFirst, tag.parse().ok());
+            assert!(read("2026-03-14 3:05:00").is_some(), "{tag}");
+            assert_eq!(read(&format!("2026-03-14 {word} 3:05:00")), None, "{tag}");
+        }
     }
 }

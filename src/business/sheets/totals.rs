@@ -73,6 +73,10 @@ struct Sums {
     after_first: Sum,
     /// This is the total if the rows that seemed to be subtotals are records.
     all_rows: Sum,
+    /// A bank statement adds up each direction apart.
+    credits: Sum,
+    /// This has no sign, because a statement may show none on its total.
+    debits: Sum,
 }
 
 /// The records above the current row, as far as one column is concerned.
@@ -119,6 +123,8 @@ impl Sums {
         let count_min = if is_bare { 1 } else { 2 };
         let fit = self.records.fit(value, count_min);
         let fit = fit.max(self.since_subtotal.fit(value, count_min));
+        let fit = fit.max(self.credits.fit(value, 2));
+        let fit = fit.max(self.debits.fit(value.abs(), 2));
 
         let ends_table = look.is_last && !look.has_code;
         let factor = value / self.records.value;
@@ -214,6 +220,11 @@ impl Detector {
                     sums.records.add(value);
                     sums.since_subtotal.add(value);
                     sums.since_repeat.add(value);
+                    if value < 0.0 {
+                        sums.debits.add(-value);
+                    } else {
+                        sums.credits.add(value);
+                    }
                 }
                 if is_repeat {
                     sums.since_repeat = Sum::default();

@@ -38,6 +38,8 @@ fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped
         ("A;70|B;15|Sub;85|C;100|Sub;100", "rr?r?"),
         ("A;60|B;60|C;60|D;7", "rrrr"),
         ("A;1|B;2|;3|C;4|;4", "rrsrs"),
+        ("A;-2|B;500|C;-900|D;20|Out;-902|In;520", "rrrr??"),
+        ("A;-2|B;500|C;-900|D;20|Out;902|In;520", "rrrr??"),
         ("Total;30|A;10|B;20", "?rr"),
         ("Deposit;500|Balance;500", "r?"),
     ] {
@@ -69,6 +71,9 @@ fn an_id_tells_a_record_from_a_subtotal() {
     assert_eq!(verdicts(file, "in=bookings/ totals=skip"), "rrrs");
     let dated = file.replace("|,", "|31.3.2026,");
     assert_eq!(verdicts(&dated, "in=bookings/ totals=skip"), "rrr?");
+
+    let file = "day,text,amount|1.3.2026,a,-2|2.3.2026,b,50|3.3.2026,c,-9|31.3.2026,Debits,-11";
+    assert_eq!(verdicts(file, "in=bookings/ totals=skip"), "rrr?");
 }
 
 #[test]
