@@ -207,8 +207,11 @@ impl Column {
 
     fn check_unit(&self, cell: &str, unit: &str) -> Result<(), Problem> {
         let unit = unit_code(unit);
-        if let Some(declared) = self.declared_unit()
-            && !unit.is_empty()
+        let declared = match unit {
+            "" => None,
+            _ => self.declared_unit(),
+        };
+        if let Some(declared) = declared
             && !amount::can_mean(unit, declared)
         {
             return Err(Problem::Mismatch {
