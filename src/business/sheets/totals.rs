@@ -16,6 +16,9 @@ const ROUNDING: f64 = 1e-3;
 /// A last row that exceeds the sum by at most this factor may be the total with its tax.
 const TAX_FACTOR_MAX: f64 = 1.3;
 
+/// The total of one direction can be followed by that of the other, and by a closing balance.
+const FOOTER_ROWS: u8 = 2;
+
 /// The value of a cell with a decimal point, and with a decimal comma. A sum only has to be close,
 /// so floats suffice.
 type Figure = [Option<f64>; 2];
@@ -77,6 +80,7 @@ struct Sums {
     credits: Sum,
     /// This has no sign, because a statement may show none on its total.
     debits: Sum,
+    last: f64,
 }
 
 /// The records above the current row, as far as one column is concerned.
@@ -123,8 +127,6 @@ impl Sums {
         let count_min = if is_bare { 1 } else { 2 };
         let fit = self.records.fit(value, count_min);
         let fit = fit.max(self.since_subtotal.fit(value, count_min));
-        let fit = fit.max(self.credits.fit(value, 2));
-        let fit = fit.max(self.debits.fit(value.abs(), 2));
 
         let ends_table = look.is_last && !look.has_code;
         let factor = value / self.records.value;
@@ -135,6 +137,11 @@ impl Sums {
             || look.stands_out && self.after_first.fit(value, 2) > Fit::Far
             || ends_table && (is_taxed || self.records.fit(value, rows_min) > Fit::Far);
         if is_near { fit.max(Fit::Near) } else { fit }
+    }
+
+    fn fit_of_statement(&self, value: f64) -> Fit {
+        let fit = self.records.fit(value, 2).max(self.credits.fit(value, 2));
+        fit.max(self.debits.fit(value.abs(), 2))
     }
 
     /// Above a total, the subtotals have counted every amount a second time.
@@ -162,6 +169,8 @@ pub(crate) struct Detector {
     /// The lines that repeat the only amount of their section. They count as records, unless other
     /// sums suggest otherwise.
     repeats: Vec<u64>,
+    /// How many further rows can belong to the totals of a bank statement.
+    footer_rows: u8,
 }
 
 impl Detector {
@@ -183,6 +192,7 @@ impl Detector {
             first: None,
             found: Vec::new(),
             repeats: Vec::new(),
+            footer_rows: 0,
         }
     }
 
@@ -194,6 +204,16 @@ impl Detector {
         }
 
         let mut verdict = self.judge(row, &figures, is_last);
+        if self.footer_rows > 0 {
+            self.footer_rows -= 1;
+            verdict = verdict.or(Some(Verdict::Doubtful));
+        } else if self.is_total_of_statement(row, &figures) {
+            verdict = verdict.or(Some(Verdict::Doubtful));
+            let mut sums = self.columns.iter().flat_map(|above| &above.sums);
+            if sums.any(|sums| sums.credits.count > 0 && sums.debits.count > 0) {
+                self.footer_rows = FOOTER_ROWS;
+            }
+        }
         let is_exact = |fit: &dyn Fn(&Sums, f64) -> Fit| {
             verdict.is_none() && !has_code && self.fits(&figures, fit).min() == Some(Fit::Exact)
         };
@@ -220,6 +240,7 @@ impl Detector {
                     sums.records.add(value);
                     sums.since_subtotal.add(value);
                     sums.since_repeat.add(value);
+                    sums.last = value;
                     if value < 0.0 {
                         sums.debits.add(-value);
                     } else {
@@ -267,7 +288,7 @@ impl Detector {
     }
 
     fn judge(&self, row: &Row, figures: &[Figure], is_last: bool) -> Option<Verdict> {
-        if self.record_count == 0 {
+        if self.record_count == 0 || self.has_id(row) {
             return None;
         }
         let columns = self.columns.iter().enumerate();
@@ -275,9 +296,6 @@ impl Detector {
             .clone()
             .map(|(index, above)| (above, row.cell(index).trim()));
         let keys = Vec::from_iter(cells.clone().filter(|(above, _)| above.is_key));
-        if !keys.is_empty() && keys.iter().all(|(above, cell)| above.is_like_codes(cell)) {
-            return None;
-        }
 
         // `SUBTOTAL` need not equal a sum, because it can give an average or leave out hidden rows.
         let has_formula = columns
@@ -306,6 +324,26 @@ impl Detector {
             Fit::Far if has_formula || is_last && has_label_as_key => Some(Verdict::Doubtful),
             Fit::Far => None,
         }
+    }
+
+    fn has_id(&self, row: &Row) -> bool {
+        let columns = self.columns.iter().enumerate();
+        let mut keys = columns.filter(|(_, above)| above.is_key).peekable();
+        keys.peek().is_some()
+            && keys.all(|(index, above)| above.is_like_codes(row.cell(index).trim()))
+    }
+
+    /// Returns whether each figure adds up bookings, or repeats the one above like a balance.
+    fn is_total_of_statement(&self, row: &Row, figures: &[Figure]) -> bool {
+        let or_balance = |sums: &Sums, value: f64| {
+            if value == sums.last {
+                return Fit::Exact;
+            }
+            sums.fit_of_statement(value)
+        };
+        !self.has_id(row)
+            && self.fits(figures, Sums::fit_of_statement).max() == Some(Fit::Exact)
+            && self.fits(figures, or_balance).min() == Some(Fit::Exact)
     }
 
     /// Returns the best `fit` of each figure that is not zero.

@@ -40,6 +40,8 @@ fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped
         ("A;1|B;2|;3|C;4|;4", "rrsrs"),
         ("A;-2|B;500|C;-900|D;20|Out;-902|In;520", "rrrr??"),
         ("A;-2|B;500|C;-900|D;20|Out;902|In;520", "rrrr??"),
+        ("A;-2|B;500|C;-900|Out;-902|In;500", "rrr??"),
+        ("A;-20|B;-30|C;8|;50", "rrr?"),
         ("Total;30|A;10|B;20", "?rr"),
         ("Deposit;500|Balance;500", "r?"),
     ] {
