@@ -83,8 +83,8 @@ impl Proxy {
     }
 }
 
-/// A proxy with TLS would be offered the client's certificate. If the address goes on after its
-/// port, then a `/`, `?` or `#` in the password has made a part of that count as the host.
+/// Rejects a proxy with TLS, which would be offered the client's certificate. Also rejects text
+/// after the port, because a `/`, `?` or `#` in a password makes its start look like the host.
 fn is_safe(address: &Url) -> bool {
     address.scheme() != "https"
         && address.path().len() <= 1

@@ -70,7 +70,7 @@ pub(crate) fn is_for_documents(key: &[u8]) -> bool {
 
 /// Returns whether a vote on the data of `account` must leave a `space` that no rulebook has
 /// declared, from format 7. Its settings are then the only sign that other companies hold its
-/// records. Keys without a name are no company, so what they have written is always removed.
+/// records. Unnamed keys belong to no company, so their records are always removed.
 pub fn is_held_by_others(space: &Space, account: &str) -> bool {
     let is_account = |who: &Who| who.member() == Some(account);
     let is_own = is_account(&space.owner) && space.rules.writers.iter().all(is_account);
