@@ -39,18 +39,18 @@ fn body(input: &[u8]) -> Run {
     let text = String::from_utf8_lossy(input);
     let parsed = Rulebook::parse(&text);
     match &parsed {
-        Ok(book) => {
-            let report = book.check();
-            let evaluations = book.spaces().len() + report.passed + report.failures.len();
+        Ok(rulebook) => {
+            let report = rulebook.check();
+            let evaluations = rulebook.spaces().len() + report.passed + report.failures.len();
             generated_bytes += BYTES_PER_EVALUATION * evaluations as u64;
-            check_stored_form(&text, book);
-            check_export(&text, book);
+            check_stored_form(&text, rulebook);
+            check_export(&text, rulebook);
         }
         Err(error) => assert!(error.line <= text.matches('\n').count() + 1),
     }
 
     Run {
-        is_accepted: parsed.is_ok_and(|book| !book.spaces().is_empty()),
+        is_accepted: parsed.is_ok_and(|rulebook| !rulebook.spaces().is_empty()),
         allowance: Allowance {
             generated_bytes,
             ..Allowance::default()
@@ -58,14 +58,14 @@ fn body(input: &[u8]) -> Run {
     }
 }
 
-fn check_stored_form(text: &str, book: &Rulebook) {
+fn check_stored_form(text: &str, rulebook: &Rulebook) {
     let windows = text.replace("\r\n", "\n").replace('\n', "\r\n");
     if windows.len() > consortium_rulebook::TEXT_BYTES_MAX {
         return;
     }
 
     let same = Rulebook::parse(&windows).expect("line endings must not matter");
-    for (space, other) in book.spaces().iter().zip(same.spaces()) {
+    for (space, other) in rulebook.spaces().iter().zip(same.spaces()) {
         let set = &space.rule_set;
         let stored = RuleSet::from_large_bytes(&set.to_bytes(), set.revision());
         assert_eq!(stored.as_ref(), Some(&other.rule_set));
@@ -73,11 +73,15 @@ fn check_stored_form(text: &str, book: &Rulebook) {
 }
 
 /// Exports a ledger with the rulebook's spaces, both with and without the rulebook's text.
-fn check_export(text: &str, book: &Rulebook) {
-    let terms = Vec::from_iter(book.spaces().iter().map(Space::terms));
+fn check_export(text: &str, rulebook: &Rulebook) {
+    let terms = Vec::from_iter(rulebook.spaces().iter().map(Space::terms));
     export(text, &terms).expect("a rulebook must describe its own spaces");
 
-    if book.spaces().iter().all(|space| space.totals.is_empty()) {
+    if rulebook
+        .spaces()
+        .iter()
+        .all(|space| space.totals.is_empty())
+    {
         let from_nothing = export("", &terms);
         assert!(!matches!(from_nothing, Err(ExportError::Inexact { .. })));
     }

@@ -32,9 +32,9 @@ function judged(given) {
     return new PartialRecord(fieldsIn(text), all.certain ? new Set(all.certain) : null, written);
   };
 
-  const book = readRulebook(toml.parse(all.rulebook, { integersAsBigInt: true }), ZONES);
-  const space = find(book.spaces, all.key.split("/")[0]);
-  const rules = checkRules(book, space, {
+  const rulebook = readRulebook(toml.parse(all.rulebook, { integersAsBigInt: true }), ZONES);
+  const space = find(rulebook.spaces, all.key.split("/")[0]);
+  const rules = checkRules(rulebook, space, {
     ...all,
     height: 0,
     record: (key, isAfter) =>

@@ -149,7 +149,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "the tokens of sessions",
     ),
     (
-        "src/member/node/directory/book.rs",
+        "src/member/node/directory/statement_set.rs",
         "a member's own statements",
     ),
     (

@@ -31,8 +31,9 @@ fields = { file = "document" }
 
 
 def measure(ledger: Ledger, options: argparse.Namespace) -> list[str]:
-    book, file, copy = (ledger.directory.with_name(name) for name in ("book", "file", "copy"))
-    book.write_text(RULEBOOK)
+    names = ("rulebook", "file", "copy")
+    rulebook, file, copy = (ledger.directory.with_name(name) for name in names)
+    rulebook.write_text(RULEBOOK)
     file.write_bytes(os.urandom(FILE_BYTES))
     os.sync()
 
@@ -45,7 +46,7 @@ def measure(ledger: Ledger, options: argparse.Namespace) -> list[str]:
         )
 
     for member in (0, 1, 2):
-        run(member, "rulebook", "propose", str(book))
+        run(member, "rulebook", "propose", str(rulebook))
 
     polite = argparse.Namespace(program=options.program, seconds=SECONDS)
     before_ms, _, _ = write_politely(ledger, polite)

@@ -15,13 +15,13 @@ use crate::api::{self, FieldType};
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::spaces::{Book, text_of};
+use crate::spaces::{ActiveRulebook, text_of};
 
 impl Desk {
     pub(crate) async fn rulebook(&self, caller: &Caller) -> Result<api::Rulebook, Problem> {
-        let book = self.mirror.book();
-        let mut members = BTreeSet::from_iter(book.members().cloned());
-        if book.has_partners() {
+        let rulebook = self.mirror.rulebook();
+        let mut members = BTreeSet::from_iter(rulebook.members().cloned());
+        if rulebook.has_partners() {
             let names = self.ledger.signers().await?;
             members.extend(names.signers.into_iter().map(|signer| signer.member));
         }
@@ -30,13 +30,13 @@ impl Desk {
         let is_us = |who: &Who| *who == Who::Everybody || writers.contains(&&who.to_string());
 
         let mut spaces = Vec::new();
-        for space in book.spaces() {
-            let Ok(view) = caller.view(Right::Read, &book, &space.name) else {
+        for space in rulebook.spaces() {
+            let Ok(view) = caller.view(Right::Read, &rulebook, &space.name) else {
                 continue;
             };
 
             let is_writer = space.settings.actual_writers().any(is_us);
-            let write_obstacle = match caller.view(Right::Write, &book, &space.name) {
+            let write_obstacle = match caller.view(Right::Write, &rulebook, &space.name) {
                 _ if !is_writer => Some(format!(
                     "the rulebook does not let {} write here",
                     self.company
@@ -46,17 +46,17 @@ impl Desk {
             };
 
             let figures = space.figures.iter();
-            let figures = figures.filter(|figure| caller.sees_figure(&book, space, figure));
+            let figures = figures.filter(|figure| caller.sees_figure(&rulebook, space, figure));
             let totals = Vec::from_iter(figures.flat_map(|figure| show_columns(figure, space)));
             let is_shown = |name: &&String| match space.figure(name) {
-                Some(figure) => caller.sees_figure(&book, space, figure),
+                Some(figure) => caller.sees_figure(&rulebook, space, figure),
                 None => view.shows(name),
             };
             let actions = space.actions.iter();
             let rules = space.written_rules.iter().cloned();
             let key_fields = space.key.iter().flat_map(|key| key.fields());
             let erasable = view.fields().filter(|field| has_erasable_data(field));
-            let may_erase = self.require_eraser(caller, space, &book);
+            let may_erase = self.require_eraser(caller, space, &rulebook);
             spaces.push(api::Space {
                 name: space.name.clone(),
                 prefix: text_of(&space.prefix),
@@ -65,9 +65,9 @@ impl Desk {
                 sums: space.sums.iter().filter(is_shown).cloned().collect(),
                 amount: space.amount.as_ref().filter(is_shown).cloned(),
                 totals,
-                related: relations(space, caller, &book),
+                related: relations(space, caller, &rulebook),
                 actions: actions
-                    .filter_map(|action| show_action(action, caller, &book))
+                    .filter_map(|action| show_action(action, caller, &rulebook))
                     .collect(),
                 description: space.description.clone(),
                 key_template: space.key.as_ref().map(ToString::to_string),
@@ -82,25 +82,25 @@ impl Desk {
                         expression,
                     })
                     .collect(),
-                may_write: caller.may(Right::Write, &book, &space.name),
+                may_write: caller.may(Right::Write, &rulebook, &space.name),
                 is_writer,
                 write_obstacle,
-                may_approve: caller.may(Right::Approve, &book, &space.name),
+                may_approve: caller.may(Right::Approve, &rulebook, &space.name),
                 is_forgettable: space.settings.is_forgettable,
                 erasable_fields: erasable.map(|field| field.name.clone()).collect(),
                 erase_obstacle: may_erase.err().map(|problem| problem.message),
-                approvers: self.approvers_max(&space.name, &book),
+                approvers: self.approvers_max(&space.name, &rulebook),
             });
         }
 
-        let rulebook = book.rulebook.as_ref();
+        let parsed = rulebook.parsed.as_ref();
         Ok(api::Rulebook {
-            title: rulebook.and_then(Rulebook::title).map(str::to_owned),
-            labels: rulebook.map(Rulebook::labels).cloned().unwrap_or_default(),
-            time_zone: rulebook.and_then(Rulebook::time_zone).map(str::to_owned),
-            has_full_proofs: caller.may(Right::Prove, &book, ALL_SPACES),
+            title: parsed.and_then(Rulebook::title).map(str::to_owned),
+            labels: parsed.map(Rulebook::labels).cloned().unwrap_or_default(),
+            time_zone: parsed.and_then(Rulebook::time_zone).map(str::to_owned),
+            has_full_proofs: caller.may(Right::Prove, &rulebook, ALL_SPACES),
             members: members.into_iter().collect(),
-            has_partners: book.has_partners(),
+            has_partners: rulebook.has_partners(),
             spaces,
         })
     }
@@ -126,14 +126,14 @@ fn show_columns(figure: &Figure, space: &Space) -> Vec<api::SpaceTotal> {
     figure.columns().into_iter().map(show).collect()
 }
 
-fn relations(target: &Space, caller: &Caller, book: &Book) -> Vec<api::Relation> {
+fn relations(target: &Space, caller: &Caller, rulebook: &ActiveRulebook) -> Vec<api::Relation> {
     let reference = Kind::Reference {
         space: target.name.clone(),
     };
     let mut relations = Vec::new();
-    for space in book.spaces() {
+    for space in rulebook.spaces() {
         for field in space.fields.iter().filter(|field| field.kind == reference) {
-            if caller.sees(book, &space.name, &field.name) {
+            if caller.sees(rulebook, &space.name, &field.name) {
                 relations.push(api::Relation {
                     space: space.name.clone(),
                     field: field.name.clone(),
@@ -144,12 +144,16 @@ fn relations(target: &Space, caller: &Caller, book: &Book) -> Vec<api::Relation>
     relations
 }
 
-fn show_action(action: &Action, caller: &Caller, book: &Book) -> Option<api::SpaceAction> {
-    caller.see_action(action, book).ok()?;
+fn show_action(
+    action: &Action,
+    caller: &Caller,
+    rulebook: &ActiveRulebook,
+) -> Option<api::SpaceAction> {
+    caller.see_action(action, rulebook).ok()?;
     let mut asks = action.asks.clone();
-    asks.retain(|name| caller.sees(book, &action.target, name));
+    asks.retain(|name| caller.sees(rulebook, &action.target, name));
     let mut sets = constants(action).to_fields()?;
-    sets.retain(|name, _| caller.sees(book, &action.target, name));
+    sets.retain(|name, _| caller.sees(rulebook, &action.target, name));
 
     Some(api::SpaceAction {
         name: action.name.clone(),

@@ -19,7 +19,7 @@ use crate::api;
 use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, whole_key};
+use crate::spaces::{ActiveRulebook, whole_key};
 
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 const NAME_BYTES_MAX: usize = 255;
@@ -36,8 +36,8 @@ impl Desk {
         name: &str,
         file: &[u8],
     ) -> Result<api::Document, Problem> {
-        let book = self.book_with(space).await?;
-        let space = caller.view(Right::Write, &book, space)?.space();
+        let rulebook = self.rulebook_with(space).await?;
+        let space = caller.view(Right::Write, &rulebook, space)?.space();
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(Code::Invalid.because(format!(
                 "a file's name must have 1 to {NAME_BYTES_MAX} bytes, and no control characters"
@@ -67,8 +67,8 @@ impl Desk {
         name: Option<String>,
         version: Option<u64>,
     ) -> Result<Document, Problem> {
-        let book = self.book_with(space).await?;
-        let view = caller.view(Right::Read, &book, space)?;
+        let rulebook = self.rulebook_with(space).await?;
+        let view = caller.view(Right::Read, &rulebook, space)?;
         let key = whole_key(view.space(), key);
 
         for entry in self.versions(&key, version, 1).await? {
@@ -96,23 +96,32 @@ impl Desk {
 
     /// Fails if `terms` give a record a document that was uploaded for another space. Its pieces
     /// would be erased and closed with that space, and no partner would accept it.
-    pub(crate) async fn check_places(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
+    pub(crate) async fn check_places(
+        &self,
+        terms: &Update,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
         for (key, value) in terms.outline().changes {
             for found in fields::documents_in(&value.unwrap_or_default()) {
-                self.check_place(&key, found, book).await?;
+                self.check_place(&key, found, rulebook).await?;
             }
         }
         Ok(())
     }
 
-    async fn check_place(&self, key: &Bytes, found: Found, book: &Book) -> Result<(), Problem> {
+    async fn check_place(
+        &self,
+        key: &Bytes,
+        found: Found,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
         let proposed = Proposed {
             keys: vec![key.clone()],
             path: found.path,
             document: found.document,
         };
         if proposed.document.at().is_none()
-            || acceptance::check_place(&proposed, book.rulebook.as_ref()).is_ok()
+            || acceptance::check_place(&proposed, rulebook.parsed.as_ref()).is_ok()
         {
             return Ok(());
         }
@@ -131,7 +140,7 @@ impl Desk {
         let problem = Code::Rejected
             .because(message)
             .at_field(field.map(str::to_owned));
-        Err(book.locate(problem, key))
+        Err(rulebook.locate(problem, key))
     }
 
     /// Notes in `records` which of their documents are erased, because only the pieces show that.

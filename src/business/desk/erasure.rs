@@ -58,7 +58,7 @@ impl Desk {
     pub(crate) async fn await_erasures(&self, name: &str) -> Result<(), Problem> {
         if !self
             .mirror
-            .book()
+            .rulebook()
             .named(name)
             .is_some_and(has_erasable_values)
         {
@@ -78,13 +78,13 @@ impl Desk {
         // An item's id is a digest of its owner, so we rule out the ids of all known people.
         let stored = self.store.all::<IgnoredAny>(Shelf::Saved)?;
         let mut orphans = BTreeSet::from_iter(stored.into_iter().map(|(id, _)| id));
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         for owner in self.files.hidden_fields_by_subject(&self.config)?.keys() {
-            for space in book.spaces() {
+            for space in rulebook.spaces() {
                 orphans.remove(&Saved::new(self, Kind::Views, space, Some(owner)).id);
             }
         }
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             orphans.remove(&Saved::new(self, Kind::Layouts, space, None).id);
         }
 
@@ -101,7 +101,7 @@ impl Desk {
             return Ok(());
         }
 
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let people = self.files.hidden_fields_by_subject(&self.config)?;
         let no_fields = BTreeSet::new();
         let owners = people
@@ -114,12 +114,12 @@ impl Desk {
                 hide: hide.clone(),
                 ..Grant::default()
             };
-            for space in book
+            for space in rulebook
                 .spaces()
                 .iter()
                 .filter(|space| has_erasable_values(space))
             {
-                if let Ok(view) = View::new(&grant, Right::Read, &book, &space.name) {
+                if let Ok(view) = View::new(&grant, Right::Read, &rulebook, &space.name) {
                     let saved = Saved::new(self, kind, space, owner);
                     saved.remove_unless_found(&view).await?;
                 }

@@ -39,7 +39,7 @@ impl Desk {
     ) -> Result<Changes, Problem> {
         let current = self.current().await?;
         if let Some(name) = only {
-            caller.view(Right::Read, &self.mirror.book(), name)?;
+            caller.view(Right::Read, &self.mirror.rulebook(), name)?;
         }
         let mut next = match after {
             Some(cursor) => self.sequence_in(cursor)?,
@@ -81,11 +81,11 @@ impl Desk {
     fn feed_end(&self, caller: &Caller, only: Option<&str>, next: u64) -> u64 {
         let copy = self.mirror.last_known();
         let mut end = copy.next_sequence;
-        for name in copy.book.spaces().iter().map(|space| &space.name) {
+        for name in copy.rulebook.spaces().iter().map(|space| &space.name) {
             let cursor = copy.cursor_for(name, next);
             if cursor < end
                 && only.is_none_or(|only| only == name)
-                && caller.view(Right::Read, &copy.book, name).is_ok()
+                && caller.view(Right::Read, &copy.rulebook, name).is_ok()
             {
                 end = cursor;
             }
@@ -137,7 +137,7 @@ impl Desk {
 
     /// Like [`Desk::recent`], but reads the changes from the members.
     async fn catch_up(&self, next: &mut u64, until: u64) -> Result<Vec<Item>, Problem> {
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let deadline = Instant::now() + CATCH_UP_TIME;
         let start = *next;
         let mut steps = Steps::from(&self.entries, start)?;
@@ -147,11 +147,11 @@ impl Desk {
         while bytes <= BATCH_BYTES
             && *next < until
             && self.mirror.last_known().since(*next).is_none()
-            && let Ok(step) = timeout_at(deadline, steps.next(&book)).await
+            && let Ok(step) = timeout_at(deadline, steps.next(&rulebook)).await
         {
             let mut step = step?;
             if step.may_change_rulebook {
-                step.announce_rulebook(&book);
+                step.announce_rulebook(&rulebook);
             }
             bytes += step.items.iter().map(Item::bytes).sum::<usize>();
             items.extend(step.items);
@@ -178,8 +178,8 @@ impl Desk {
             Item::Record { space, row } => (space, Some(&row.key)),
         };
 
-        let book = self.mirror.book();
-        let view = caller.view(Right::Read, &book, name).ok()?;
+        let rulebook = self.mirror.rulebook();
+        let view = caller.view(Right::Read, &rulebook, name).ok()?;
         let has_moved = key.is_some_and(|key| !key.starts_with(&view.space().prefix));
         if has_moved || only.is_some_and(|only| only != name) {
             return None;

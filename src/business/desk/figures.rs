@@ -25,7 +25,7 @@ use crate::mirror::current::{Current, not_current};
 use crate::mirror::row::{Body, Row};
 use crate::mirror::table::KeyRange;
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// How long a total stays unknown without being read again. No event says that the members have
 /// finished counting it, or that they serve its closed records again.
@@ -36,7 +36,7 @@ const UNKNOWN_TIME: Duration = Duration::from_secs(10);
 pub(crate) struct KeptTallies(Mutex<BTreeMap<(String, bool), Kept>>);
 
 struct Kept {
-    book: Arc<Book>,
+    rulebook: Arc<ActiveRulebook>,
     by_key: Arc<BTreeMap<Bytes, Tally>>,
     /// The first transaction that they may lack.
     sequence: u64,
@@ -50,14 +50,14 @@ pub(crate) struct ListFigures {
     pub(crate) month: Option<Month>,
     /// It is `None` if the members could not be asked, so that no figure is known.
     by_key: Option<Arc<BTreeMap<Bytes, Tally>>>,
-    book: Arc<Book>,
+    rulebook: Arc<ActiveRulebook>,
     company: String,
 }
 
 impl Kept {
     /// Returns the keys whose tallies may have changed, or `None` if any may have.
     fn outdated_keys(&self, copy: &LocalCopy, space: &Space) -> Option<BTreeSet<Bytes>> {
-        let rulebook = self.book.rulebook.as_ref()?;
+        let rulebook = self.rulebook.parsed.as_ref()?;
         let is_input = |name: &String| space.totals.iter().any(|total| total.source == *name);
 
         let mut keys = BTreeSet::new();
@@ -92,18 +92,18 @@ impl Desk {
         month: Option<Month>,
     ) -> Result<ListFigures, Problem> {
         let mut figures = self.unknown_figures(month);
-        let book = Arc::clone(&figures.book);
-        let (Some(rulebook), Some(space)) = (&book.rulebook, book.named(name)) else {
+        let rulebook = Arc::clone(&figures.rulebook);
+        let (Some(parsed), Some(space)) = (&rulebook.parsed, rulebook.named(name)) else {
             return Ok(figures);
         };
 
         // One read runs at a time, however many people ask.
         let mut all = self.tallies.0.lock().await;
-        all.retain(|_, kept| Arc::ptr_eq(&kept.book, &book));
+        all.retain(|_, kept| Arc::ptr_eq(&kept.rulebook, &rulebook));
         let kept = all
             .entry((name.into(), month.is_some()))
             .or_insert_with(|| Kept {
-                book: Arc::clone(&book),
+                rulebook: Arc::clone(&rulebook),
                 by_key: Arc::default(),
                 sequence: 0,
                 tried_at: Instant::now(),
@@ -113,7 +113,7 @@ impl Desk {
         let (keys, mut sequence) = self.keys_to_read(current, kept, space, retries)?;
         if !keys.is_empty() {
             let periods = month.map_or(Periods::None, |_| Periods::All);
-            let read = self.entries.tallies(rulebook, space, &keys, periods).await;
+            let read = self.entries.tallies(parsed, space, &keys, periods).await;
             let read = read.map_err(Problem::of_read)?;
             Arc::make_mut(&mut kept.by_key).extend(keys.into_iter().zip(read.of_keys));
             sequence = sequence.min(read.sequence);
@@ -132,7 +132,7 @@ impl Desk {
         ListFigures {
             month,
             by_key: None,
-            book: self.mirror.book(),
+            rulebook: self.mirror.rulebook(),
             company: self.company.clone(),
         }
     }
@@ -147,7 +147,7 @@ impl Desk {
         retries: bool,
     ) -> Result<(Vec<Bytes>, u64), Problem> {
         let copy = self.mirror.read_current(current, &[&space.name])?;
-        if !Arc::ptr_eq(&copy.book, &kept.book) {
+        if !Arc::ptr_eq(&copy.rulebook, &kept.rulebook) {
             return Err(not_current("the rulebook has just changed"));
         }
 
@@ -166,9 +166,9 @@ impl Desk {
 }
 
 impl ListFigures {
-    /// Fails unless these figures are those of `book`.
-    pub(crate) fn require(&self, book: &Arc<Book>) -> Result<(), Problem> {
-        if !Arc::ptr_eq(&self.book, book) {
+    /// Fails unless these figures are those of `rulebook`.
+    pub(crate) fn require(&self, rulebook: &Arc<ActiveRulebook>) -> Result<(), Problem> {
+        if !Arc::ptr_eq(&self.rulebook, rulebook) {
             return Err(not_current("the rulebook has just changed"));
         }
         Ok(())

@@ -116,17 +116,17 @@ impl Health {
     pub(crate) async fn keep_reviewing(&self, desk: &Desk) -> ! {
         let mut logged = BTreeSet::new();
         loop {
-            let book = desk.mirror.book();
-            let mut findings = doubts(&desk.config, &book);
-            if let Err(error) = desk.files.save_spaces(&book) {
+            let rulebook = desk.mirror.rulebook();
+            let mut findings = doubts(&desk.config, &rulebook);
+            if let Err(error) = desk.files.save_spaces(&rulebook) {
                 findings.insert(format!("cannot save the names of the spaces: {error}"));
             }
-            let spaces = Vec::from_iter(book.spaces());
+            let spaces = Vec::from_iter(rulebook.spaces());
             if let Ok(mut unreadable) = Box::pin(unreadable(desk, &spaces)).await {
                 self.readings().lacks_reader = !unreadable.is_empty();
                 findings.append(&mut unreadable);
             }
-            if let Ok(replaced) = Box::pin(replaced_identities(desk, &book)).await {
+            if let Ok(replaced) = Box::pin(replaced_identities(desk, &rulebook)).await {
                 self.readings().unknown_partners = replaced.keys().cloned().collect();
                 findings.extend(replaced.into_values());
             }
@@ -135,7 +135,7 @@ impl Health {
             findings.append(&mut missing_books);
 
             // A failure has been logged, and shows in the check of the disk.
-            desk.remember_two_people(&book).await.ok();
+            desk.remember_two_people(&rulebook).await.ok();
 
             for finding in findings.difference(&logged) {
                 tracing::warn!("{finding}");
@@ -146,7 +146,7 @@ impl Health {
     }
 
     pub(crate) fn checks(&self, desk: &Desk) -> Vec<Check> {
-        let book = desk.mirror.book();
+        let rulebook = desk.mirror.rulebook();
         let is_cut = desk
             .mirror
             .last_known()
@@ -202,7 +202,7 @@ impl Health {
             ),
             check(
                 "settings",
-                unknown_name(&desk.config, &book).is_some(),
+                unknown_name(&desk.config, &rulebook).is_some(),
                 "the settings name a missing space or field, so some requests are refused",
             ),
             check(

@@ -18,33 +18,33 @@ use crate::api::{Amount, Inbox, InboxItem, ItemKind, Subject};
 use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::problem::Problem;
-use crate::spaces::{Book, short_key, whole_key};
+use crate::spaces::{ActiveRulebook, short_key, whole_key};
 
 /// This is enough for 38 digits. A partner can pad a number with thousands of zeros.
 const AMOUNT_BYTES_MAX: usize = 48;
 
 impl Desk {
     pub(crate) async fn inbox(&self, caller: &Caller, current: Current) -> Result<Inbox, Problem> {
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let Listing {
             mut inbox,
             proposals,
             authors,
-        } = Box::pin(self.list_agreements(caller, &book)).await?;
+        } = Box::pin(self.list_agreements(caller, &rulebook)).await?;
         inbox.is_complete = true;
-        inbox.ended = self.list_ended(caller, authors, &book).await?;
-        if let Err(problem) = Box::pin(self.add_closings(&mut inbox, caller, &book)).await {
+        inbox.ended = self.list_ended(caller, authors, &rulebook).await?;
+        if let Err(problem) = Box::pin(self.add_closings(&mut inbox, caller, &rulebook)).await {
             inbox.problems.insert(lasting(problem)?);
         }
         if caller.is_administrator() {
-            inbox.tasks = self.tasks(caller, &book, &mut inbox.problems).await?;
+            inbox.tasks = self.tasks(caller, &rulebook, &mut inbox.problems).await?;
         }
 
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             for action in space.actions.iter().filter(|action| action.is_task) {
-                if caller.see_action(action, &book).is_ok()
+                if caller.see_action(action, &rulebook).is_ok()
                     && let Err(problem) = self
-                        .add_tasks(&mut inbox, caller, current, space, action, &book)
+                        .add_tasks(&mut inbox, caller, current, space, action, &rulebook)
                         .await
                 {
                     inbox.problems.insert(lasting(problem)?);
@@ -66,16 +66,16 @@ impl Desk {
         current: Current,
         space: &Space,
         action: &Action,
-        book: &Arc<Book>,
+        rulebook: &Arc<ActiveRulebook>,
     ) -> Result<(), Problem> {
-        let view = caller.view(Right::Read, book, &space.name)?;
-        let obstacle = caller.obstacle_to(action, book);
-        let mut found = Box::pin(self.find_tasks(current, space, action, book)).await?;
+        let view = caller.view(Right::Read, rulebook, &space.name)?;
+        let obstacle = caller.obstacle_to(action, rulebook);
+        let mut found = Box::pin(self.find_tasks(current, space, action, rulebook)).await?;
         inbox.problems.append(&mut found.problems);
 
         inbox.items_left_out += found.others_count;
         for task in &found.tasks {
-            let item = self.show_task(task, action, &view, obstacle.clone(), book);
+            let item = self.show_task(task, action, &view, obstacle.clone(), rulebook);
             inbox.items.extend(item);
         }
         Ok(())
@@ -87,7 +87,7 @@ impl Desk {
         action: &Action,
         view: &View<'_>,
         obstacle: Option<String>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Option<InboxItem> {
         let space = view.space();
         let row = self.mirror.last_known_row(&task.key)?;
@@ -102,13 +102,13 @@ impl Desk {
             .filter(|field| field.kind == Kind::Member && !field.is_private())
         {
             let name = record.field(&field.name).and_then(Json::text);
-            let company = name.filter(|name| book.can_name(field, name));
+            let company = name.filter(|name| rulebook.can_name(field, name));
             parties.extend(company.map(str::to_owned));
         }
         parties.remove(&self.company);
 
         let is_private = action.inputs.iter().any(|(name, fields)| {
-            book.named(name).is_none_or(|input| {
+            rulebook.named(name).is_none_or(|input| {
                 !input.is_enforced()
                     || fields
                         .iter()
@@ -167,10 +167,14 @@ fn link_proposals(items: &mut [InboxItem], proposals: &BTreeMap<Digest, Digest>)
 }
 
 /// Returns the ids of the tasks that writing `fields` to `key` would perform.
-pub(crate) fn tasks_performed_by(key: &[u8], fields: &Json, book: &Book) -> Vec<Digest> {
-    let target = book.name_for(key);
+pub(crate) fn tasks_performed_by(
+    key: &[u8],
+    fields: &Json,
+    rulebook: &ActiveRulebook,
+) -> Vec<Digest> {
+    let target = rulebook.name_for(key);
     let mut ids = Vec::new();
-    for space in book.spaces() {
+    for space in rulebook.spaces() {
         for action in space
             .actions
             .iter()

@@ -21,7 +21,7 @@ use crate::desk::Desk;
 use crate::erasure::has_erasable_values;
 use crate::mirror::row::{Row, dispute_of};
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, text_of, whole_key};
+use crate::spaces::{ActiveRulebook, text_of, whole_key};
 
 const HISTORY_VERSIONS_MAX: u16 = 100;
 
@@ -32,8 +32,8 @@ impl Desk {
         space: &str,
         key: &str,
     ) -> Result<api::Record, Problem> {
-        let book = self.book_with(space).await?;
-        let view = caller.view(Right::Read, &book, space)?;
+        let rulebook = self.rulebook_with(space).await?;
+        let view = caller.view(Right::Read, &rulebook, space)?;
         let key = whole_key(view.space(), key);
 
         // The count is read first, so that it never covers an erasure of the values that are shown.
@@ -60,10 +60,11 @@ impl Desk {
         record.erasures = erasures;
         Box::pin(self.mark_erased_documents(from_mut(&mut record), space)).await;
         if record.state == api::RecordState::Present && !space.totals.is_empty() {
-            record.totals = Some(Box::pin(self.totals_of(&key, space, caller, &book)).await?);
+            record.totals = Some(Box::pin(self.totals_of(&key, space, caller, &rulebook)).await?);
         }
         if !space.actions.is_empty() {
-            record.actions = Some(Box::pin(self.open_actions(caller, &row, space, &book)).await?);
+            record.actions =
+                Some(Box::pin(self.open_actions(caller, &row, space, &rulebook)).await?);
         }
         Ok(record)
     }
@@ -74,12 +75,12 @@ impl Desk {
         key: &[u8],
         space: &Space,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Vec<api::Total>, Problem> {
         let mut shown = Vec::new();
         for (name, value) in self.entries.totals(key).await? {
             let figure = space.figure(&name);
-            if figure.is_some_and(|figure| caller.sees_figure(book, space, figure)) {
+            if figure.is_some_and(|figure| caller.sees_figure(rulebook, space, figure)) {
                 shown.push(api::Total { name, value });
             }
         }
@@ -97,8 +98,8 @@ impl Desk {
         key: &str,
         from: Option<u64>,
     ) -> Result<api::History, Problem> {
-        let book = self.book_with(space).await?;
-        let view = caller.view(Right::Read, &book, space)?;
+        let rulebook = self.rulebook_with(space).await?;
+        let view = caller.view(Right::Read, &rulebook, space)?;
 
         let key = whole_key(view.space(), key);
         let mut all = self.versions(&key, from, HISTORY_VERSIONS_MAX + 1).await?;
@@ -170,11 +171,11 @@ impl Desk {
         key: &str,
         neighbours: Neighbours,
     ) -> Result<String, Problem> {
-        let book = self.book_with(space).await?;
-        let space = caller.view(Right::Prove, &book, space)?.space();
+        let rulebook = self.rulebook_with(space).await?;
+        let space = caller.view(Right::Prove, &rulebook, space)?.space();
         let key = whole_key(space, key);
 
-        if caller.may(Right::Prove, &book, ALL_SPACES) {
+        if caller.may(Right::Prove, &rulebook, ALL_SPACES) {
             let entries = self.entries.with_neighbours(neighbours);
             return Ok(entries.prove(&key).await?.file);
         }

@@ -13,32 +13,35 @@ use crate::access::rights::{Denial, Right};
 use crate::config::{ALL_SPACES, Config};
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// Returns a space or field that the settings protect, but that does not fit the rulebook.
-pub(crate) fn unknown_name<'c>(config: &'c Config, book: &'c Book) -> Option<&'c String> {
+pub(crate) fn unknown_name<'c>(
+    config: &'c Config,
+    rulebook: &'c ActiveRulebook,
+) -> Option<&'c String> {
     let unhideable = config
         .groups
         .values()
-        .find_map(|grant| grant.unhideable(book));
-    unknown_space(config.two_people_names(), book).or(unhideable)
+        .find_map(|grant| grant.unhideable(rulebook));
+    unknown_space(config.two_people_names(), rulebook).or(unhideable)
 }
 
 pub(crate) fn unknown_space<'c>(
     mut names: impl Iterator<Item = &'c String>,
-    book: &Book,
+    rulebook: &ActiveRulebook,
 ) -> Option<&'c String> {
-    names.find(|name| is_unknown(name, book))
+    names.find(|name| is_unknown(name, rulebook))
 }
 
 /// Returns a sentence for each setting that does not do what it seems to.
-pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
+pub(crate) fn doubts(config: &Config, rulebook: &ActiveRulebook) -> BTreeSet<String> {
     let mut doubts = BTreeSet::new();
-    if let Some(name) = unknown_space(config.two_people_names(), book) {
+    if let Some(name) = unknown_space(config.two_people_names(), rulebook) {
         doubts.insert(format!("two_people names '{name}', which is not a space"));
     }
     for (name, threshold) in &config.two_people_for {
-        if let (Some(space), Some(amount)) = (book.named(name), &threshold.field)
+        if let (Some(space), Some(amount)) = (rulebook.named(name), &threshold.field)
             && !space.field(amount).is_some_and(is_numeric)
         {
             doubts.insert(format!(
@@ -56,23 +59,23 @@ pub(crate) fn doubts(config: &Config, book: &Book) -> BTreeSet<String> {
 
     for (group, grant) in &config.groups {
         let named = grant.read.iter().chain(&grant.write).chain(&grant.approve);
-        for name in named.filter(|name| is_unknown(name, book)) {
+        for name in named.filter(|name| is_unknown(name, rulebook)) {
             doubts.insert(format!(
                 "the group {group} names '{name}', which is not a space"
             ));
         }
 
-        if let Some(path) = grant.unhideable(book) {
+        if let Some(path) = grant.unhideable(rulebook) {
             doubts.insert(format!(
                 "the group {group} has no rights, because it hides '{path}', which is not a \
                  SPACE.FIELD of the rulebook, or is part of a key"
             ));
         }
 
-        for name in book.spaces().iter().map(|space| &space.name) {
+        for name in rulebook.spaces().iter().map(|space| &space.name) {
             for (right, verb) in [(Right::Write, "write"), (Right::Approve, "approve")] {
                 if let Err(Denial::Rules { input, .. } | Denial::Hidden(input)) =
-                    grant.decide(right, book, name)
+                    grant.decide(right, rulebook, name)
                 {
                     doubts.insert(format!(
                         "the group {group} cannot {verb} in '{name}' unless it may also read \
@@ -123,16 +126,20 @@ pub(crate) async fn unreadable(
 /// Returns each company whose new identity key the desk has not accepted, with a line for the log.
 pub(crate) async fn replaced_identities(
     desk: &Desk,
-    book: &Book,
+    rulebook: &ActiveRulebook,
 ) -> Result<BTreeMap<String, String>, Problem> {
     let mut found = BTreeMap::new();
-    if !book.spaces().iter().any(|space| space.has_private_fields()) {
+    if !rulebook
+        .spaces()
+        .iter()
+        .any(|space| space.has_private_fields())
+    {
         return Ok(found);
     }
 
     let keyring = Keyring::new(&desk.client, Some(desk.keystore.clone()));
-    let mut companies = BTreeSet::from_iter(book.members().cloned());
-    if book.has_partners() {
+    let mut companies = BTreeSet::from_iter(rulebook.members().cloned());
+    if rulebook.has_partners() {
         let recipients = keyring.recipients_of(&desk.company).await;
         companies.extend(recipients.map_err(entries::Error::Confidential)?);
     }
@@ -157,6 +164,6 @@ pub(crate) async fn replaced_identities(
 }
 
 /// Before the first rulebook, the settings may name the spaces that it will have.
-fn is_unknown(name: &str, book: &Book) -> bool {
-    book.rulebook.is_some() && name != ALL_SPACES && book.named(name).is_none()
+fn is_unknown(name: &str, rulebook: &ActiveRulebook) -> bool {
+    rulebook.parsed.is_some() && name != ALL_SPACES && rulebook.named(name).is_none()
 }

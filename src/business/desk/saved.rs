@@ -80,8 +80,8 @@ impl Desk {
             Kind::Views => Some(&caller.identity.subject),
             Kind::Layouts => None,
         };
-        let book = self.mirror.book();
-        let space = caller.view(kind.right(), &book, space)?.space();
+        let rulebook = self.mirror.rulebook();
+        let space = caller.view(kind.right(), &rulebook, space)?.space();
         Ok(Saved::new(self, kind, space, owner))
     }
 
@@ -104,8 +104,8 @@ impl Desk {
             return Err(Code::TooLarge.because(message));
         }
 
-        let book = self.mirror.book();
-        let view = caller.view(kind.right(), &book, space)?;
+        let rulebook = self.mirror.rulebook();
+        let view = caller.view(kind.right(), &rulebook, space)?;
         let terms = terms_of(&name, &text, kind, view.space());
         let item = Item {
             text,

@@ -11,7 +11,7 @@ use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_membership::register::Act;
 use consortium_records::{Query, Who};
 
-use crate::mirror::book_in;
+use crate::mirror::rulebook_in;
 
 /// The reason why a step has failed.
 #[derive(Debug, thiserror::Error)]
@@ -73,13 +73,13 @@ pub async fn run(
         .await?;
 
     let page = keyring.client().query(Query::rulebook()).await;
-    let book = book_in(page.map_err(ConfidentialError::Client)?);
-    let book = book.map_err(|problem| Error::Rulebook(problem.message))?;
+    let rulebook = rulebook_in(page.map_err(ConfidentialError::Client)?);
+    let rulebook = rulebook.map_err(|problem| Error::Rulebook(problem.message))?;
 
     let company = Who::Member(member.name.clone());
     let is_ours = |reader: &Who| [&company, &desk].contains(&reader);
     let mut missing = Vec::new();
-    for space in book.spaces() {
+    for space in rulebook.spaces() {
         if space.readers.iter().flatten().any(is_ours)
             && let Some(stored) = keyring.space(&space.prefix).await?
             && !stored.readers.contains_key(&key)

@@ -10,10 +10,10 @@ use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
 use crate::problem::Problem;
 
-/// A ledger without a rulebook has a book without spaces.
+/// The rulebook in effect. If the ledger has none, this has no spaces, and `parsed` is `None`.
 #[derive(Default)]
-pub(crate) struct Book {
-    pub(crate) rulebook: Option<Rulebook>,
+pub(crate) struct ActiveRulebook {
+    pub(crate) parsed: Option<Rulebook>,
     pub(crate) text: Bytes,
     /// For each space, what its rules look at.
     inputs: BTreeMap<String, BTreeSet<Input>>,
@@ -23,7 +23,7 @@ pub(crate) struct Book {
     with_figures: BTreeMap<String, Space>,
 }
 
-impl Book {
+impl ActiveRulebook {
     pub(crate) fn new(rulebook: Rulebook, text: Bytes) -> Self {
         let spaces = rulebook.spaces().iter();
         let inputs = spaces.map(|space| (space.name.clone(), inputs_of(&rulebook, space)));
@@ -55,25 +55,25 @@ impl Book {
             derived,
             with_figures,
             inputs: inputs.collect(),
-            rulebook: Some(rulebook),
+            parsed: Some(rulebook),
             text,
         }
     }
 
     pub(crate) fn spaces(&self) -> &[Space] {
-        self.rulebook.as_ref().map_or(&[], Rulebook::spaces)
+        self.parsed.as_ref().map_or(&[], Rulebook::spaces)
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &String> {
-        self.rulebook.iter().flat_map(Rulebook::members)
+        self.parsed.iter().flat_map(Rulebook::members)
     }
 
     pub(crate) fn has_partners(&self) -> bool {
-        self.rulebook.as_ref().is_some_and(Rulebook::has_partners)
+        self.parsed.as_ref().is_some_and(Rulebook::has_partners)
     }
 
     pub(crate) fn can_name(&self, field: &Field, company: &str) -> bool {
-        let rulebook = self.rulebook.as_ref();
+        let rulebook = self.parsed.as_ref();
         rulebook.is_some_and(|rulebook| rulebook.can_name(field, company))
     }
 
@@ -87,7 +87,7 @@ impl Book {
     }
 
     pub(crate) fn space_of(&self, key: &[u8]) -> Option<&Space> {
-        self.rulebook.as_ref()?.space_of(key)
+        self.parsed.as_ref()?.space_of(key)
     }
 
     /// Returns the name that decides the rights for `key`.

@@ -14,7 +14,7 @@ use crate::agreements::closings;
 use crate::api::{Task, TaskKind};
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::spaces::{Book, text_of};
+use crate::spaces::{ActiveRulebook, text_of};
 
 /// The command that explains any of these decisions in full.
 const OVERVIEW: &str = "consortium member pending";
@@ -24,14 +24,14 @@ impl Desk {
     pub(crate) async fn tasks(
         &self,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         problems: &mut BTreeSet<String>,
     ) -> Result<Vec<Task>, Problem> {
         let pending = Box::pin(self.pending()).await.map_err(Problem::of_read)?;
 
         problems.extend(pending.failures.iter().map(|(_, error)| error.to_string()));
         let matters = pending.items.into_iter().map(|item| item.matter);
-        let matters = matters.filter(|matter| !closings::is_listed(matter, caller, book));
+        let matters = matters.filter(|matter| !closings::is_listed(matter, caller, rulebook));
         Ok(matters.filter_map(task).collect())
     }
 

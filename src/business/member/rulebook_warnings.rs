@@ -87,7 +87,9 @@ pub(super) fn outdated(member: Member<'_>, books: &ServedBooks) -> Vec<String> {
             .is_some_and(|terms| !terms.has_protections());
 
     let mut warnings = Vec::new();
-    if lacks_protections && Rulebook::parse(&text).is_ok_and(|book| book.needs_protections()) {
+    if lacks_protections
+        && Rulebook::parse(&text).is_ok_and(|rulebook| rulebook.needs_protections())
+    {
         warnings.push(format!(
             "the rulebook was approved before format 7, so a record that others refer to can \
              still be deleted, and no document can be erased. {AGAIN}"

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 
 use consortium_rules::is_deceptive;
 
-use crate::book::Edition;
 use crate::derive::cells::fitting_rules;
 use crate::field::{Companies, Field, Kind};
 use crate::key::KeyTemplate;
 use crate::kind::{Definition, Form};
+use crate::rulebook::Edition;
 use crate::space::Space;
 
 /// The longest message that a rule can have.

@@ -5,9 +5,9 @@
 
 use consortium_records::{Mode, Rules, SpaceTerms};
 
-use crate::book::{Rulebook, SPACES_MAX};
 use crate::field::{Field, Kind};
 use crate::kind::has_kind;
+use crate::rulebook::{Rulebook, SPACES_MAX};
 use crate::space::Space;
 
 impl Space {

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consortium_rules::unstable::Scalar;
 
-use crate::book::Rulebook;
 use crate::derive::{Fields, SpaceTotal};
 use crate::field::{Field, Kind, title_of};
 use crate::private::{PrivateRule, PrivateWrite, View};
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 use crate::tally::{Month, Tally};
 

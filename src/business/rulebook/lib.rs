@@ -13,7 +13,6 @@
 //!   `any_spaces_are_exported_exactly`.
 
 mod action;
-mod book;
 mod check;
 mod compile;
 mod derive;
@@ -29,6 +28,7 @@ mod pins;
 mod private;
 mod protections;
 mod read;
+mod rulebook;
 mod space;
 mod tally;
 #[cfg(test)]
@@ -37,7 +37,6 @@ pub mod unstable;
 mod zones;
 
 pub use self::action::{Action, Availability, Deadline, Expression, Premise};
-pub use self::book::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::check::{Finding, Report};
 pub use self::derive::{Completed, Incomplete, PrivateTotal, SpaceTotal};
 pub use self::error::Error;
@@ -50,6 +49,7 @@ pub use self::kind::{Form, Kind, has_kind};
 pub use self::pins::{pinned, unpinned};
 pub use self::private::compile::is_generated_for_private_fields;
 pub use self::private::{Group, PrivateRule, PrivateWrite, Verdict, View};
+pub use self::rulebook::{COMPILED_BYTES_MAX, Edition, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 pub use self::space::{Mismatch, Space};
 pub use self::tally::{Month, MonthError, Tallies, Tally};
 pub use self::zones::NamedZone;

@@ -5,10 +5,10 @@ use consortium_blocks::{Feature, LedgerRules};
 use consortium_records::unstable::{DeclaredGroup, Measure, Protection, Reference, Total};
 use consortium_records::{Declarations, Who};
 
-use crate::book::Rulebook;
 use crate::field::{Field, Kind};
 use crate::finished::Finished;
 use crate::kind::has_kind;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 use crate::unstable::private_inputs;
 

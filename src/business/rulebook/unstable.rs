@@ -4,12 +4,12 @@ use bytes::Bytes;
 use consortium_records::unstable::Measure;
 use consortium_rules::{Record, RuleSet};
 
-use crate::book::Rulebook;
 use crate::compile::RuleKind;
 use crate::derive::rules::formula_message;
 use crate::derive::{Fields, SpaceTotal, is_same};
 use crate::field::{Field, Kind};
 use crate::private::PrivateRule;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 /// Returns what a record's `version` is known to satisfy if it meets `rule`. A computed field keeps
@@ -26,13 +26,13 @@ pub fn statement_of(rule: &PrivateRule, space: &Space, version: u64) -> String {
 }
 
 /// Returns the prefixes of the other records that the private rules and totals of `space` read.
-pub fn private_inputs(book: &Rulebook, space: &Space) -> Vec<Bytes> {
+pub fn private_inputs(rulebook: &Rulebook, space: &Space) -> Vec<Bytes> {
     let own_totals = space.totals.iter().filter(|declared| declared.is_private);
     let mut prefixes = Vec::from_iter(own_totals.map(|declared| declared.total.source.clone()));
 
     for (record, _) in space.private_rules.iter().flat_map(|rule| &rule.uses) {
         if let Record::Other(prefix) = record {
-            prefixes.push(match book.private_total(prefix) {
+            prefixes.push(match rulebook.private_total(prefix) {
                 Some(total) => total.declared.total.source.clone(),
                 None => Bytes::copy_from_slice(prefix),
             });
@@ -94,11 +94,11 @@ pub fn is_widened(old: &Field, new: &Field) -> bool {
 }
 
 /// Returns the fields of `space` that are computed from a total of its own records.
-pub fn running_fields<'a>(book: &Rulebook, space: &'a Space) -> Vec<&'a str> {
+pub fn running_fields<'a>(rulebook: &Rulebook, space: &'a Space) -> Vec<&'a str> {
     let mut names = Vec::new();
     for formula in &space.formulas {
         let inputs = formula.inputs.iter();
-        let mut totals = inputs.filter_map(|input| book.space(&input.space).total(&input.name));
+        let mut totals = inputs.filter_map(|input| rulebook.space(&input.space).total(&input.name));
         if totals.any(|total| total.source == space.name) {
             names.push(formula.field.as_str());
         }

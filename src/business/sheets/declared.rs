@@ -33,7 +33,11 @@ impl Options {
 
     /// Returns the zone of times without an offset. UTC is no default if the rulebook has another.
     pub(crate) fn offset(&self) -> Option<Zone> {
-        match self.rulebook.as_ref().and_then(|book| book.time_zone()) {
+        match self
+            .rulebook
+            .as_ref()
+            .and_then(|rulebook| rulebook.time_zone())
+        {
             None | Some("UTC") => Some(self.utc_offset.clone().unwrap_or_default()),
             Some(_) => self.utc_offset.clone(),
         }

@@ -176,9 +176,9 @@ export class Evidence {
 
   /** @param {Version} rulebook */
   read(rulebook) {
-    const book = this.#rulebooks.get(rulebook) ?? parseRulebook(rulebook, this.#tools);
-    this.#rulebooks.set(rulebook, book);
-    return book;
+    const parsed = this.#rulebooks.get(rulebook) ?? parseRulebook(rulebook, this.#tools);
+    this.#rulebooks.set(rulebook, parsed);
+    return parsed;
   }
 
   /** Returns the space of `key`, if it has private fields. @param {Uint8Array} key */
@@ -355,9 +355,9 @@ export class Evidence {
     const names = [];
     if (groups.length === 0) return names;
 
-    for (let book = this.rulebookOf(record); book; book = this.rulebookOf(book)) {
-      if (book.version <= since) return names;
-      names.push(...namesIn(this.spaceOf(record.key, book), groups));
+    for (let rulebook = this.rulebookOf(record); rulebook; rulebook = this.rulebookOf(rulebook)) {
+      if (rulebook.version <= since) return names;
+      names.push(...namesIn(this.spaceOf(record.key, rulebook), groups));
     }
     return null;
   }

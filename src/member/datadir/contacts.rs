@@ -131,7 +131,7 @@ pub fn has_joined(dir: &Path, chain: &Digest) -> bool {
 }
 
 /// The contacts of a running member.
-pub struct ContactBook {
+pub struct ContactStore {
     dir: PathBuf,
     saved: Contacts,
     /// Whether the saved list is newer than our chain.
@@ -147,21 +147,21 @@ struct PrunedReports {
     count: usize,
 }
 
-impl ContactBook {
+impl ContactStore {
     /// Loads the contacts of the member in `dir`, which has `register` at `height`.
     pub fn open(dir: &Path, genesis: &Genesis, register: &Register, height: Height) -> Self {
         let founders = || Contacts::of(&Register::genesis(genesis), Height(0));
         let saved = Contacts::load(dir, register.chain()).unwrap_or_else(founders);
 
-        let mut book = Self {
+        let mut store = Self {
             dir: dir.into(),
             is_ahead: saved.height > height,
             saved,
             pruned: PrunedReports::default(),
         };
 
-        book.update(register, height);
-        book
+        store.update(register, height);
+        store
     }
 
     /// Returns the contacts if they are newer than our chain, and otherwise none.
@@ -252,8 +252,8 @@ mod tests {
 
     const REPORTED_AT_US: u64 = 1_800_000_000_000_000;
 
-    /// Returns the book of an empty member that was told of four strangers at height 100.
-    fn told(world: &World) -> (ContactBook, Register) {
+    /// Returns the contacts of an empty member that was told of four strangers at height 100.
+    fn told(world: &World) -> (ContactStore, Register) {
         let register = Register::genesis(&world.genesis);
         let mut contacts = Contacts::of(&register, Height(100));
         contacts.members = Vec::from_iter((1..=4).map(|seed| Contact {
@@ -264,7 +264,7 @@ mod tests {
         contacts.reported_at_us = Some(REPORTED_AT_US);
         contacts.save(&world.member()).expect("written");
         (
-            ContactBook::open(&world.member(), &world.genesis, &register, Height(0)),
+            ContactStore::open(&world.member(), &world.genesis, &register, Height(0)),
             register,
         )
     }
@@ -279,10 +279,10 @@ mod tests {
             (7, 0, true, 0),
             (7, latest_us + 1, false, 0),
         ] {
-            let ((mut book, register), height) = (told(&world), Height(height));
-            assert_eq!(book.expire(height, time_us, || votes), ahead == 0);
-            book.update(&register, height);
-            let restarted = ContactBook::open(&world.member(), &world.genesis, &register, height);
+            let ((mut store, register), height) = (told(&world), Height(height));
+            assert_eq!(store.expire(height, time_us, || votes), ahead == 0);
+            store.update(&register, height);
+            let restarted = ContactStore::open(&world.member(), &world.genesis, &register, height);
             assert_eq!(restarted.ahead().len(), ahead);
         }
         assert!(!has_joined(&world.member(), &Digest::ZERO));
@@ -292,11 +292,11 @@ mod tests {
     fn one_contact_can_neither_cause_nor_prevent_the_download_of_a_checkpoint() {
         let world = World::new();
         for (senders, first) in [(1, None), (3, Some(8)), (4, Some(3))] {
-            let (mut book, _) = told(&world);
-            let ids: Vec<MemberId> = book.ahead()[..senders].iter().map(Contact::id).collect();
+            let (mut store, _) = told(&world);
+            let ids: Vec<MemberId> = store.ahead()[..senders].iter().map(Contact::id).collect();
             let mut reports = ids.iter().cycle().take(50);
             assert_eq!(
-                reports.position(|id| book.on_pruned(*id, Height(0), |_| true)),
+                reports.position(|id| store.on_pruned(*id, Height(0), |_| true)),
                 first
             );
         }

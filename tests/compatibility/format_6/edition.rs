@@ -8,10 +8,10 @@ use consortium_rulebook::Rulebook;
 
 #[test]
 fn a_rulebook_compiles_to_the_same_public_and_private_rules() {
-    let book = Rulebook::parse(include_str!("rulebook.toml")).expect("a valid rulebook");
+    let rulebook = Rulebook::parse(include_str!("rulebook.toml")).expect("a valid rulebook");
 
     let mut compiled = String::new();
-    for space in book.spaces() {
+    for space in rulebook.spaces() {
         compiled += &format!("[{}]\n", space.name);
         for group in &space.groups {
             compiled += &format!("group {}: {}\n", group.name, group.fields.join(", "));
@@ -43,9 +43,9 @@ fn the_named_time_zones_keep_their_rules() {
     for line in frozen.lines() {
         let (rule, names) = line.split_once(' ').expect("a rule has a zone");
         for name in names.split(' ') {
-            let book = Rulebook::parse(&format!("edition = 2\ntime_zone = '{name}'"));
-            let book = book.expect(name);
-            assert_eq!(book.named_zone().expect(name).rule, rule, "{name}");
+            let rulebook = Rulebook::parse(&format!("edition = 2\ntime_zone = '{name}'"));
+            let rulebook = rulebook.expect(name);
+            assert_eq!(rulebook.named_zone().expect(name).rule, rule, "{name}");
         }
     }
 }

@@ -192,9 +192,9 @@ async fn a_large_certificate_waits_for_colleagues(payer: &Caller, payee: &Caller
 async fn a_site_manager_raises_a_defect_without_prices(desk: &Desk<'_>, payee: &Caller) {
     let site = desk
         .program("site --read orders,applications --write defects --hide orders.sum,orders.items");
-    let book = site.get("/v1/rulebook").await.unwrap();
-    let orders = &book["spaces"][0];
-    assert_eq!(book["labels"]["alice"], "Mason Build Ltd");
+    let rulebook = site.get("/v1/rulebook").await.unwrap();
+    let orders = &rulebook["spaces"][0];
+    assert_eq!(rulebook["labels"]["alice"], "Mason Build Ltd");
     assert_eq!(orders["columns"], json!(["title", "payer", "payee"]));
     assert_eq!(each(&orders["totals"], "name"), ["open_defects"]);
     assert_eq!(

@@ -39,8 +39,8 @@ fn the_page_finds_every_private_rule_and_never_contradicts_the_program() {
     let mut compared = 0;
     for case in &cases {
         match Rulebook::parse(text(&case["rulebook"])) {
-            Ok(book) => {
-                compare(&book, case);
+            Ok(rulebook) => {
+                compare(&rulebook, case);
                 compared += 1;
             }
             Err(error) => assert_eq!(case["isRandom"], true, "{error}: {case:#}"),
@@ -49,8 +49,8 @@ fn the_page_finds_every_private_rule_and_never_contradicts_the_program() {
     assert!(compared > cases.len() / 2, "only {compared} cases compile");
 }
 
-fn compare(book: &Rulebook, case: &Value) {
-    let space = book
+fn compare(rulebook: &Rulebook, case: &Value) {
+    let space = rulebook
         .space_of(text(&case["key"]).as_bytes())
         .expect("a space");
     let mut groups = BTreeMap::new();
@@ -66,7 +66,7 @@ fn compare(book: &Rulebook, case: &Value) {
         assert!(results.contains_key(message), "{message}: {case:#}");
         if let Some(is_met) = results[message].as_bool() {
             assert_eq!(
-                decide(book, rule, case),
+                decide(rulebook, rule, case),
                 Some(is_met),
                 "{message}: {case:#}"
             );
@@ -74,7 +74,7 @@ fn compare(book: &Rulebook, case: &Value) {
     }
 }
 
-fn decide(book: &Rulebook, rule: &PrivateRule, case: &Value) -> Option<bool> {
+fn decide(rulebook: &Rulebook, rule: &PrivateRule, case: &Value) -> Option<bool> {
     let written = case["written"].as_i64().expect("a time");
     let mut write = PrivateWrite::default();
     write.key = text(&case["key"]).to_owned().into();
@@ -90,7 +90,7 @@ fn decide(book: &Rulebook, rule: &PrivateRule, case: &Value) -> Option<bool> {
             return Some(verdict == Verdict::Met);
         };
 
-        let views = if let Some(total) = book.private_total(&key) {
+        let views = if let Some(total) = rulebook.private_total(&key) {
             let values = &case["totals"][&total.declared.name];
             (view(&values[0]), view(&values[1]))
         } else {

@@ -18,7 +18,7 @@ use crate::shared::text::joined;
 
 pub(crate) fn plan_json(plan: &Plan) -> Value {
     json!({
-        "title": plan.book.title(),
+        "title": plan.rulebook.title(),
         "replaces": plan.replaces.as_ref().map(|old| old.number),
         "changes_spaces": plan.changes_spaces(),
         "changes_private_rules": !plan.with_new_private_rules.is_empty(),
@@ -39,7 +39,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
     }
 
     let mut parts = Vec::new();
-    if let Some(title) = plan.book.title() {
+    if let Some(title) = plan.rulebook.title() {
         parts.push(unpadded(&format!("Plan for \"{title}\"")));
     }
     if !plan.sections.is_empty() {

@@ -30,7 +30,7 @@ use unicode_normalization::UnicodeNormalization;
 use super::caller::{Caller, Credential, Identity, provider_subject_start, token_subject};
 use super::known_tokens::KnownTokens;
 use crate::config::{ALL_SPACES, Config, Grant, Registration};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::{now_s, random};
 
 /// How long a link works by default.
@@ -259,8 +259,8 @@ impl Files {
         Ok(unknown.collect())
     }
 
-    pub(crate) fn save_spaces(&self, book: &Book) -> io::Result<()> {
-        let names = Vec::from_iter(book.spaces().iter().map(|space| &space.name));
+    pub(crate) fn save_spaces(&self, rulebook: &ActiveRulebook) -> io::Result<()> {
+        let names = Vec::from_iter(rulebook.spaces().iter().map(|space| &space.name));
         write(&self.dir.join(SPACES), &names)
     }
 

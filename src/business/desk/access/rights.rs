@@ -14,7 +14,7 @@ use super::caller::Caller;
 use super::rule_inputs::Input;
 use crate::config::{ALL_SPACES, Grant, covers};
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
@@ -69,17 +69,22 @@ impl From<Denial> for Problem {
 }
 
 impl Caller {
-    pub(crate) fn may(&self, right: Right, book: &Book, name: &str) -> bool {
-        self.grant.decide(right, book, name).is_ok()
+    pub(crate) fn may(&self, right: Right, rulebook: &ActiveRulebook, name: &str) -> bool {
+        self.grant.decide(right, rulebook, name).is_ok()
     }
 }
 
 impl Grant {
     /// Fails unless this gives `right` in the space `name`. [`ALL_SPACES`] stands for any key of
     /// the ledger, including those outside the rulebook.
-    pub(crate) fn decide(&self, right: Right, book: &Book, name: &str) -> Result<(), Denial> {
+    pub(crate) fn decide(
+        &self,
+        right: Right,
+        rulebook: &ActiveRulebook,
+        name: &str,
+    ) -> Result<(), Denial> {
         // The field may have been renamed or moved, so no space is known to be without it.
-        if let Some(path) = self.unhideable(book) {
+        if let Some(path) = self.unhideable(rulebook) {
             return Err(Denial::Unhideable(path.clone()));
         }
         if !self.reads(name) {
@@ -104,15 +109,16 @@ impl Grant {
             None => Ok(()),
         };
 
-        let whole = || unless_hidden(self.hidden_in(book, name).next());
+        let whole = || unless_hidden(self.hidden_in(rulebook, name).next());
         let no_hidden_input = || {
             unless_used(
-                book.inputs_of(name)
-                    .find_map(|input| self.hidden_input(book, input)),
+                rulebook
+                    .inputs_of(name)
+                    .find_map(|input| self.hidden_input(rulebook, input)),
             )
         };
         let verdicts = || {
-            let mut spaces = book.inputs_of(name).filter_map(Input::space);
+            let mut spaces = rulebook.inputs_of(name).filter_map(Input::space);
             unless_used(spaces.find(|space| !self.reads(space)))?;
             no_hidden_input()
         };
@@ -123,7 +129,7 @@ impl Grant {
             Right::SeeBreaches => whole().and(no_hidden_input()),
             Right::SeeVerdicts => verdicts(),
             // A proof has digests of other records, against which a public value can be guessed.
-            Right::Prove => whole().and(unless_hidden(self.hidden_public_field(book))),
+            Right::Prove => whole().and(unless_hidden(self.hidden_public_field(rulebook))),
             Right::Write => granted(&self.write).and(verdicts()),
             Right::Replace => granted(&self.write).and(verdicts()).and(whole()),
             Right::Approve => granted(&self.approve).and(verdicts()).and(whole()),
@@ -131,12 +137,12 @@ impl Grant {
     }
 
     /// Returns a hidden field that does not exist, or that the records' keys show.
-    pub(crate) fn unhideable<'a>(&'a self, book: &'a Book) -> Option<&'a String> {
+    pub(crate) fn unhideable<'a>(&'a self, rulebook: &'a ActiveRulebook) -> Option<&'a String> {
         // Before the first rulebook, the settings may name the fields that it will have.
-        book.rulebook.as_ref()?;
+        rulebook.parsed.as_ref()?;
 
-        self.hidden(book).find(|path| {
-            let Some((space, field)) = field_at(path, book) else {
+        self.hidden(rulebook).find(|path| {
+            let Some((space, field)) = field_at(path, rulebook) else {
                 return true;
             };
             let mut in_key = space.key.iter().flat_map(|key| key.fields());
@@ -146,18 +152,21 @@ impl Grant {
 
     /// Returns the entries of `hide`, and the fields that would reveal them by being derived from
     /// them.
-    fn hidden<'a>(&'a self, book: &'a Book) -> impl Iterator<Item = &'a String> {
-        let derived = self.hide.iter().flat_map(|path| book.derived_from(path));
+    fn hidden<'a>(&'a self, rulebook: &'a ActiveRulebook) -> impl Iterator<Item = &'a String> {
+        let derived = self
+            .hide
+            .iter()
+            .flat_map(|path| rulebook.derived_from(path));
         self.hide.iter().chain(derived)
     }
 
     /// Returns the hidden fields of the space `name`.
     pub(super) fn hidden_in<'a>(
         &'a self,
-        book: &'a Book,
+        rulebook: &'a ActiveRulebook,
         name: &str,
     ) -> impl Iterator<Item = &'a String> {
-        self.hidden(book)
+        self.hidden(rulebook)
             .filter(move |path| name == ALL_SPACES || split(path).0 == name)
     }
 
@@ -166,20 +175,24 @@ impl Grant {
         all.into_iter().any(|granted| covers(granted, name))
     }
 
-    fn hidden_input<'a>(&'a self, book: &'a Book, input: &Input) -> Option<&'a String> {
+    fn hidden_input<'a>(
+        &'a self,
+        rulebook: &'a ActiveRulebook,
+        input: &Input,
+    ) -> Option<&'a String> {
         match input {
             Input::Existence { .. } => None,
             Input::Field { space, field } => self
-                .hidden_in(book, space)
+                .hidden_in(rulebook, space)
                 .find(|path| split(path).1 == field),
-            Input::Record { space } => self.hidden_in(book, space).next(),
+            Input::Record { space } => self.hidden_in(rulebook, space).next(),
             Input::OtherChanges => self.hide.first(),
         }
     }
 
-    fn hidden_public_field<'a>(&'a self, book: &'a Book) -> Option<&'a String> {
-        self.hidden(book).find(|path| {
-            field_at(path, book)
+    fn hidden_public_field<'a>(&'a self, rulebook: &'a ActiveRulebook) -> Option<&'a String> {
+        self.hidden(rulebook).find(|path| {
+            field_at(path, rulebook)
                 .is_some_and(|(space, field)| space.is_enforced() && !field.is_private())
         })
     }
@@ -190,9 +203,9 @@ pub(super) fn split(path: &str) -> (&str, &str) {
     path.split_once('.').unwrap_or((path, ""))
 }
 
-fn field_at<'b>(path: &str, book: &'b Book) -> Option<(&'b Space, &'b Field)> {
+fn field_at<'b>(path: &str, rulebook: &'b ActiveRulebook) -> Option<(&'b Space, &'b Field)> {
     let (space, name) = split(path);
-    let space = book.named(space)?;
+    let space = rulebook.named(space)?;
     Some((space, space.field(name)?))
 }
 
@@ -203,7 +216,7 @@ mod tests {
     use super::Right::{Approve, Prove, Read, ReadWhole, Replace, SeeBreaches, SeeVerdicts, Write};
     use super::*;
 
-    fn book(rule: &str) -> Book {
+    fn rulebook(rule: &str) -> ActiveRulebook {
         let text = format!(
             "[spaces.orders]
             owner = 'alice'
@@ -217,7 +230,7 @@ mod tests {
             fields = {{ order = {{ refers_to = 'orders' }}, cost = 'integer' }}
             rules.rule = '{rule}'"
         );
-        Book::new(Rulebook::parse(&text).expect(rule), text.into())
+        ActiveRulebook::new(Rulebook::parse(&text).expect(rule), text.into())
     }
 
     fn all_but(path: &str) -> Grant {
@@ -229,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_hidden_field_takes_away_the_rights_that_could_reveal_it() {
-        let book = book("new.cost > 0");
+        let rulebook = rulebook("new.cost > 0");
         let all = [
             Prove,
             Read,
@@ -254,7 +267,7 @@ mod tests {
         ];
         for (path, space, expected) in cases {
             let mut rights = all.to_vec();
-            rights.retain(|right| all_but(path).decide(*right, &book, space).is_ok());
+            rights.retain(|right| all_but(path).decide(*right, &rulebook, space).is_ok());
             assert_eq!(rights, expected, "{space} without {path}");
         }
     }
@@ -274,9 +287,9 @@ mod tests {
             ("get(\"defects/\" + string(ORDER.margin)) == null", false),
             ("size(changes) == 1", false),
         ] {
-            let book = book(&rule.replace("ORDER", "get(\"orders/\" + new.order)"));
+            let rulebook = rulebook(&rule.replace("ORDER", "get(\"orders/\" + new.order)"));
             for right in [Write, Approve, SeeVerdicts, SeeBreaches] {
-                let decided = all_but("orders.margin").decide(right, &book, "defects");
+                let decided = all_but("orders.margin").decide(right, &rulebook, "defects");
                 assert_eq!(decided.is_ok(), is_harmless, "{right:?} with {rule}");
             }
         }

@@ -18,7 +18,7 @@ use crate::api::{Lack, RecordState};
 use crate::config::Grant;
 use crate::mirror::row::{Body, Row};
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// The text that replaces the message of a breach if that could reveal a hidden field.
 const UNEXPLAINED_BREACH: &str = "the record needs a correction";
@@ -43,38 +43,43 @@ impl Caller {
     pub(crate) fn view<'b>(
         &self,
         right: Right,
-        book: &'b Book,
+        rulebook: &'b ActiveRulebook,
         name: &str,
     ) -> Result<View<'b>, Denial> {
-        View::new(&self.grant, right, book, name)
+        View::new(&self.grant, right, rulebook, name)
     }
 
-    pub(crate) fn sees(&self, book: &Book, space: &str, field: &str) -> bool {
-        self.view(Right::Read, book, space)
+    pub(crate) fn sees(&self, rulebook: &ActiveRulebook, space: &str, field: &str) -> bool {
+        self.view(Right::Read, rulebook, space)
             .is_ok_and(|view| view.shows(field))
     }
 
     /// Returns whether all inputs of `figure`, which belongs to `space`, are visible.
-    pub(crate) fn sees_figure(&self, book: &Book, space: &Space, figure: &Figure) -> bool {
+    pub(crate) fn sees_figure(
+        &self,
+        rulebook: &ActiveRulebook,
+        space: &Space,
+        figure: &Figure,
+    ) -> bool {
         let sees_total = |total: &SpaceTotal| {
             let mut inputs = total.inputs.iter();
-            inputs.all(|name| self.sees(book, &total.source, name))
+            inputs.all(|name| self.sees(rulebook, &total.source, name))
         };
         let mut fields = figure.fields.iter();
         space.totals_in(figure).all(sees_total)
-            && fields.all(|name| self.sees(book, &space.name, name))
+            && fields.all(|name| self.sees(rulebook, &space.name, name))
     }
 
     /// Returns the space `name` for reading, with the visible figures as further fields. For a list
     /// of one `month`, these are only the figures that have months.
     pub(crate) fn view_with_figures<'b>(
         &self,
-        book: &'b Book,
+        rulebook: &'b ActiveRulebook,
         name: &str,
         month: Option<Month>,
     ) -> Result<View<'b>, Denial> {
-        let mut view = self.view(Right::Read, book, name)?;
-        let Some(wider) = book.with_figures(name) else {
+        let mut view = self.view(Right::Read, rulebook, name)?;
+        let Some(wider) = rulebook.with_figures(name) else {
             return Ok(view);
         };
 
@@ -82,7 +87,7 @@ impl Caller {
         for column in &wider.fields {
             if let Some(figure) = own.figure(&column.name)
                 && (figure.has_months || month.is_none())
-                && self.sees_figure(book, own, figure)
+                && self.sees_figure(rulebook, own, figure)
             {
                 view.fields.push(column);
             }
@@ -96,22 +101,22 @@ impl<'b> View<'b> {
     pub(crate) fn new(
         grant: &Grant,
         right: Right,
-        book: &'b Book,
+        rulebook: &'b ActiveRulebook,
         name: &str,
     ) -> Result<Self, Denial> {
-        let space = book
+        let space = rulebook
             .named(name)
             .ok_or_else(|| Denial::NoSpace(name.into()))?;
-        grant.decide(right, book, name)?;
+        grant.decide(right, rulebook, name)?;
 
         let mut fields = Vec::from_iter(&space.fields);
-        for path in grant.hidden_in(book, name) {
+        for path in grant.hidden_in(rulebook, name) {
             fields.retain(|field| field.name != split(path).1);
         }
         Ok(Self {
             space,
             fields,
-            shows_breaches: grant.decide(Right::SeeBreaches, book, name).is_ok(),
+            shows_breaches: grant.decide(Right::SeeBreaches, rulebook, name).is_ok(),
         })
     }
 
@@ -282,9 +287,9 @@ mod tests {
     #[test]
     fn a_hidden_value_stays_hidden_under_a_former_name_as_text_and_in_a_breach() {
         let text = "[spaces.orders]\nowner = 'alice'\nfields = { site = 'text', sum = 'integer' }";
-        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
         let grant = toml::from_str("read = ['*']\nhide = ['orders.sum']").unwrap();
-        let view = View::new(&grant, Right::Read, &book, "orders").unwrap();
+        let view = View::new(&grant, Right::Read, &rulebook, "orders").unwrap();
 
         let mut row = Row::with_fields(Json::parse(br#"{"site":"A","sum":7,"former":7}"#).unwrap());
         assert_eq!(view.of(&row).object(), Json::parse(br#"{"site":"A"}"#));
@@ -316,7 +321,7 @@ mod tests {
             fields.site = { type = 'text', computed = 'order.site' }
             fields.cap = { type = 'integer', computed = 'order.gross' }
             fields.before = { type = 'integer', computed = 'order.billed' }";
-        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
 
         for (hidden, space, visible) in [
             ("orders.net", "orders", "site"),
@@ -325,7 +330,7 @@ mod tests {
             ("bills.amount", "bills", "order site cap"),
         ] {
             let grant = toml::from_str(&format!("read = ['*']\nhide = ['{hidden}']")).unwrap();
-            let view = View::new(&grant, Right::Read, &book, space).unwrap();
+            let view = View::new(&grant, Right::Read, &rulebook, space).unwrap();
             let names = Vec::from_iter(view.fields().map(|field| field.name.as_str()));
             assert_eq!(names.join(" "), visible, "{space} without {hidden}");
         }

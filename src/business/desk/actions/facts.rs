@@ -9,22 +9,27 @@ use consortium_sheets::Json;
 use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 pub(super) struct Facts<'a> {
     action: &'a Action,
-    book: &'a Book,
+    rulebook: &'a ActiveRulebook,
     pub(super) known: PrivateWrite,
 }
 
 impl<'a> Facts<'a> {
     /// Returns `None` if `row` has no readable record, or one that is in breach.
-    pub(super) fn of(action: &'a Action, row: &Row, book: &'a Book, now_s: u64) -> Option<Self> {
+    pub(super) fn of(
+        action: &'a Action,
+        row: &Row,
+        rulebook: &'a ActiveRulebook,
+        now_s: u64,
+    ) -> Option<Self> {
         row.fields()?;
 
         let mut facts = Self {
             action,
-            book,
+            rulebook,
             known: PrivateWrite::default(),
         };
         facts.add_record(row.key.clone(), Some(row));
@@ -40,7 +45,7 @@ impl<'a> Facts<'a> {
         let mut view = View::Unknown;
         if let Some(row) = row
             && !row.is_in_breach()
-            && let Some(inputs) = self.action.inputs.get(self.book.name_for(&key))
+            && let Some(inputs) = self.action.inputs.get(self.rulebook.name_for(&key))
         {
             view = View::Value {
                 json: only_fields(row, inputs).into(),
@@ -80,9 +85,9 @@ impl Desk {
         &self,
         action: &Action,
         row: &Row,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Availability, Problem> {
-        let Some(mut facts) = Facts::of(action, row, book, self.store.corrected_now_s()) else {
+        let Some(mut facts) = Facts::of(action, row, rulebook, self.store.corrected_now_s()) else {
             return Ok(Availability::Unavailable);
         };
         loop {
@@ -91,19 +96,23 @@ impl Desk {
                 Err(key) => key,
             };
 
-            if let Some(space) = book.space_of(&key) {
+            if let Some(space) = rulebook.space_of(&key) {
                 let entry = Box::pin(self.read_existing(&key)).await?;
                 facts.add_record(key, entry.map(|entry| Row::of(entry, space)).as_ref());
             } else {
-                let value = Box::pin(self.read_total(&key, book)).await?;
+                let value = Box::pin(self.read_total(&key, rulebook)).await?;
                 facts.add_total(key, value);
             }
         }
     }
 
     /// Returns the value that rules find under the `key` of a total.
-    async fn read_total(&self, key: &[u8], book: &Book) -> Result<Option<Bytes>, Problem> {
-        for space in book.spaces() {
+    async fn read_total(
+        &self,
+        key: &[u8],
+        rulebook: &ActiveRulebook,
+    ) -> Result<Option<Bytes>, Problem> {
+        for space in rulebook.spaces() {
             for declared in &space.totals {
                 if let Some(group) = key.strip_prefix(declared.total.key_prefix().as_bytes()) {
                     let all = self.entries.totals([&space.prefix, group].concat()).await?;
@@ -130,14 +139,14 @@ mod tests {
             fields.status = { one_of = ["due", "paid"] }
             actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
         "#;
-        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
-        let pay = &book.spaces()[0].actions[0];
+        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
+        let pay = &rulebook.spaces()[0].actions[0];
         let mut row = Row::with_fields(Json::parse(br#"{"status":"due"}"#).unwrap());
         row.key = "bills/1".into();
-        let mut facts = Facts::of(pay, &row, &book, 0).unwrap();
+        let mut facts = Facts::of(pay, &row, &rulebook, 0).unwrap();
 
         let row = Row::in_breach("bills/1", r#"{"status":"due"}"#);
-        assert!(Facts::of(pay, &row, &book, 0).is_none());
+        assert!(Facts::of(pay, &row, &rulebook, 0).is_none());
         facts.add_record("bills/2".into(), Some(&row));
         assert_eq!(facts.known.others[&b"bills/2"[..]].1, View::Unknown);
     }

@@ -33,7 +33,7 @@ use crate::api::{self, ActionRequest, AgreementState, Change, OpenAction, Perfor
 use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, whole_key};
+use crate::spaces::{ActiveRulebook, whole_key};
 use crate::writes::journal::{Ticket, outcome_unknown};
 use crate::writes::rejection::changed_meanwhile;
 
@@ -81,9 +81,13 @@ impl From<Outcome> for Performed {
 
 impl Caller {
     /// Fails unless the caller may read all on which the state of `action` depends.
-    pub(crate) fn see_action(&self, action: &Action, book: &Book) -> Result<(), Denial> {
+    pub(crate) fn see_action(
+        &self,
+        action: &Action,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Denial> {
         for (space, fields) in &action.inputs {
-            let view = self.view(Right::Read, book, space)?;
+            let view = self.view(Right::Read, rulebook, space)?;
             fields
                 .iter()
                 .try_for_each(|name| view.require_visible(name))?;
@@ -92,8 +96,8 @@ impl Caller {
     }
 
     /// Returns the right that the caller lacks in order to perform `action`.
-    pub(crate) fn obstacle_to(&self, action: &Action, book: &Book) -> Option<String> {
-        let view = match self.view(Right::Write, book, &action.target) {
+    pub(crate) fn obstacle_to(&self, action: &Action, rulebook: &ActiveRulebook) -> Option<String> {
+        let view = match self.view(Right::Write, rulebook, &action.target) {
             Ok(view) => view,
             Err(denial) => return Some(denial.of_write()),
         };
@@ -114,7 +118,7 @@ impl Desk {
         caller: &Caller,
         row: &Row,
         space: &Space,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Vec<OpenAction>, Problem> {
         if self.mirror.is_frozen(&row.key) {
             return Ok(Vec::new());
@@ -122,14 +126,15 @@ impl Desk {
 
         let mut open = Vec::new();
         for action in &space.actions {
-            if caller.see_action(action, book).is_ok()
-                && let Availability::Open(deadline) = self.availability(action, row, book).await?
+            if caller.see_action(action, rulebook).is_ok()
+                && let Availability::Open(deadline) =
+                    self.availability(action, row, rulebook).await?
             {
                 open.push(OpenAction {
                     name: action.name.clone(),
                     due: deadline.as_ref().map(show_deadline),
                     due_date: deadline.and_then(|deadline| deadline.date),
-                    obstacle: caller.obstacle_to(action, book),
+                    obstacle: caller.obstacle_to(action, rulebook),
                 });
             }
         }
@@ -141,21 +146,21 @@ impl Desk {
         caller: &Caller,
         call: &Call,
     ) -> Result<api::Trial, Problem> {
-        let book = self
-            .book_for(|book| prepare(call, caller, book).is_ok())
+        let rulebook = self
+            .rulebook_for(|rulebook| prepare(call, caller, rulebook).is_ok())
             .await?;
-        let prepared = prepare(call, caller, &book)?;
+        let prepared = prepare(call, caller, &rulebook)?;
 
         let key = whole_key(prepared.space, &call.request.key);
         let entry = self.read_current(&key).await?;
         if call.request.version.is_some() && call.request.version != entry.version {
-            return Err(book.locate(changed_meanwhile(), &key));
+            return Err(rulebook.locate(changed_meanwhile(), &key));
         }
 
         // A new record has no version that would stop a second agreement for the same task. This
         // comes first, because the agreement could execute between the two checks.
         if prepared.action.reference.is_some() {
-            self.require_unproposed(caller, prepared.action, &key, &book)
+            self.require_unproposed(caller, prepared.action, &key, &rulebook)
                 .await?;
         }
 
@@ -166,14 +171,14 @@ impl Desk {
             } else {
                 "this record breaks a private rule, so correct it first"
             };
-            return Err(book.locate(Code::Rule.because(message), &key));
+            return Err(rulebook.locate(Code::Rule.because(message), &key));
         }
-        if self.availability(prepared.action, &row, &book).await? == Availability::Unavailable {
+        if self.availability(prepared.action, &row, &rulebook).await? == Availability::Unavailable {
             let message = format!(
                 "'{}' is not open to {} on this record",
                 call.name, self.company
             );
-            return Err(book.locate(Code::Changed.because(message), &key));
+            return Err(rulebook.locate(Code::Changed.because(message), &key));
         }
         Box::pin(self.dry_run(caller, &prepared.changes)).await
     }
@@ -184,17 +189,17 @@ impl Desk {
         caller: &Caller,
         action: &Action,
         key: &[u8],
-        book: &Arc<Book>,
+        rulebook: &Arc<ActiveRulebook>,
     ) -> Result<(), Problem> {
         if !action.is_task {
             return Ok(());
         }
 
-        let listing = Box::pin(self.list_agreements(caller, book)).await?;
+        let listing = Box::pin(self.list_agreements(caller, rulebook)).await?;
         if listing.proposals.contains_key(&task_id(action, key)) {
             let message = "this task already has a draft or an agreement that waits for a \
                            signature, so approve or withdraw that in the inbox";
-            return Err(book.locate(Code::Changed.because(message), key));
+            return Err(rulebook.locate(Code::Changed.because(message), key));
         }
         Ok(())
     }
@@ -213,14 +218,14 @@ impl Desk {
         if let Some(outcome) = self.saved_outcome(ticket).await? {
             return Ok(outcome);
         }
-        let book = self
-            .book_for(|book| prepare(call, caller, book).is_ok())
+        let rulebook = self
+            .rulebook_for(|rulebook| prepare(call, caller, rulebook).is_ok())
             .await?;
         let Prepared {
             space,
             action,
             changes,
-        } = match prepare(call, caller, &book) {
+        } = match prepare(call, caller, &rulebook) {
             Ok(prepared) => prepared,
             Err(problem) => return self.refuse(ticket, problem).await,
         };
@@ -232,7 +237,7 @@ impl Desk {
             let key = whole_key(space, &call.request.key);
             let trial = async {
                 let version = call.request.version;
-                premises = self.premises(action, &key, version, &book).await?;
+                premises = self.premises(action, &key, version, &rulebook).await?;
                 self.try_action(caller, call).await
             };
             let tried = Box::pin(trial).await;
@@ -255,8 +260,9 @@ impl Desk {
                 Some(problem) if lacks_only_signatures(&problem) => {
                     // A second proposal to change the record could only fail after the first.
                     if action.reference.is_none()
-                        && let Err(twice) =
-                            self.require_unproposed(caller, action, &key, &book).await
+                        && let Err(twice) = self
+                            .require_unproposed(caller, action, &key, &rulebook)
+                            .await
                         && !self.is_signed(ticket.ledger_id).await?
                     {
                         return Err(twice);
@@ -298,14 +304,18 @@ fn lacks_only_signatures(problem: &Problem) -> bool {
     problem.code == Code::NeedsApproval || !problem.place.partners.is_empty()
 }
 
-fn prepare<'b>(call: &Call, caller: &Caller, book: &'b Book) -> Result<Prepared<'b>, Problem> {
+fn prepare<'b>(
+    call: &Call,
+    caller: &Caller,
+    rulebook: &'b ActiveRulebook,
+) -> Result<Prepared<'b>, Problem> {
     let Call { name, request, .. } = call;
-    let space = caller.view(Right::Read, book, &call.space)?.space();
+    let space = caller.view(Right::Read, rulebook, &call.space)?.space();
     let Some(action) = space.actions.iter().find(|action| action.name == *name) else {
         return Err(Code::NotFound.because(format!("'{}' has no action '{name}'", space.name)));
     };
-    caller.see_action(action, book)?;
-    let target = caller.view(Right::Write, book, &action.target)?.space();
+    caller.see_action(action, rulebook)?;
+    let target = caller.view(Right::Write, rulebook, &action.target)?.space();
 
     let given = request.fields.as_deref().map_or("{}", RawValue::get);
     let Some(Json::Object(mut fields)) = Json::parse(given.as_bytes()) else {

@@ -22,7 +22,7 @@ use consortium_rulebook::{Action, Availability, Deadline, SpaceTotal};
 use super::facts::{Facts, only_fields};
 use crate::mirror::row::Row;
 use crate::mirror::section::SectionRows;
-use crate::spaces::{Book, is_under};
+use crate::spaces::{ActiveRulebook, is_under};
 
 /// An action can depend on the date, which changes at a full quarter of an hour in every zone.
 const PERIOD_S: u64 = 900;
@@ -52,7 +52,7 @@ impl Task {
 
 /// What decides the tasks of one action, as it was at one moment.
 pub(super) struct Snapshot<'a> {
-    pub(super) book: &'a Book,
+    pub(super) rulebook: &'a ActiveRulebook,
     pub(super) action: &'a Action,
     /// The name of the action's space.
     pub(super) space: &'a str,
@@ -68,7 +68,7 @@ pub(super) struct Snapshot<'a> {
 
 impl Snapshot<'_> {
     fn row(&self, key: &[u8]) -> Option<&Row> {
-        let sections = self.tables.get(self.book.name_for(key))?;
+        let sections = self.tables.get(self.rulebook.name_for(key))?;
         let after = sections.partition_point(|section| section.rows[0].key[..] <= *key);
         let rows = &sections[after.checked_sub(1)?].rows;
         let index = rows.binary_search_by(|row| row.key[..].cmp(key)).ok()?;
@@ -78,7 +78,12 @@ impl Snapshot<'_> {
     /// Returns the totals that the action may read, each with the start of its keys.
     fn totals(&self) -> Vec<(&SpaceTotal, String)> {
         let mut used = Vec::new();
-        for declared in self.book.spaces().iter().flat_map(|space| &space.totals) {
+        for declared in self
+            .rulebook
+            .spaces()
+            .iter()
+            .flat_map(|space| &space.totals)
+        {
             if self.action.looks_up.contains(&declared.source) && !declared.has_lines_or_cells() {
                 used.push((declared, declared.total.key_prefix()));
             }
@@ -164,7 +169,7 @@ impl OpenTasks {
         let mut due = HashSet::new();
         for key in changed {
             due.extend(self.readers.get(&key).into_iter().flatten().cloned());
-            if snapshot.book.name_for(&key) == snapshot.space {
+            if snapshot.rulebook.name_for(&key) == snapshot.space {
                 due.insert(key);
             }
         }
@@ -285,7 +290,7 @@ impl OpenTasks {
         }
 
         let action = snapshot.action;
-        let Some(mut facts) = Facts::of(action, row, snapshot.book, snapshot.now_s) else {
+        let Some(mut facts) = Facts::of(action, row, snapshot.rulebook, snapshot.now_s) else {
             return decision;
         };
 
@@ -423,7 +428,7 @@ mod tests {
     "#;
 
     struct Office {
-        book: Book,
+        rulebook: ActiveRulebook,
         tables: BTreeMap<&'static str, Table>,
         frozen: BTreeSet<Bytes>,
         open: OpenTasks,
@@ -433,7 +438,7 @@ mod tests {
         /// Has orders with a limit of 10, each of which has ten bills of 1.
         fn with_bills(count: usize) -> Self {
             let mut office = Self {
-                book: Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into()),
+                rulebook: ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into()),
                 tables: ["orders", "bills"]
                     .map(|name| (name, Table::default()))
                     .into(),
@@ -473,8 +478,8 @@ mod tests {
             }
 
             self.open.update(&Snapshot {
-                book: &self.book,
-                action: &self.book.named("bills").unwrap().actions[0],
+                rulebook: &self.rulebook,
+                action: &self.rulebook.named("bills").unwrap().actions[0],
                 space: "bills",
                 company: "alice",
                 now_s: 0,

@@ -17,7 +17,7 @@ use consortium_sheets::Json;
 use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, whole_key};
+use crate::spaces::{ActiveRulebook, whole_key};
 
 /// The versions that a write requires, besides those that its caller has stated.
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl Desk {
         action: &Action,
         key: &Bytes,
         version: Option<u64>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Premises, Problem> {
         let mut versions = BTreeMap::new();
         if !action.is_task {
@@ -73,7 +73,7 @@ impl Desk {
             versions.extend(version.map(|number| (key.clone(), number)));
         }
         for premise in &action.premises {
-            let Some(found) = Box::pin(self.key_of_premise(premise, key, book)).await? else {
+            let Some(found) = Box::pin(self.key_of_premise(premise, key, rulebook)).await? else {
                 continue;
             };
             let is_stated = found == *key && version.is_some();
@@ -99,17 +99,17 @@ impl Desk {
         &self,
         premise: &Premise,
         start: &Bytes,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Option<Bytes>, Problem> {
         let mut key = start.clone();
         for name in &premise.references {
-            let Some(space) = book.space_of(&key) else {
+            let Some(space) = rulebook.space_of(&key) else {
                 return Ok(None);
             };
             let Some(entry) = self.read_existing(&key).await? else {
                 return Ok(None);
             };
-            let Some(next) = referred_key(&Row::of(entry, space), name, space, book) else {
+            let Some(next) = referred_key(&Row::of(entry, space), name, space, rulebook) else {
                 return Ok(None);
             };
             key = next;
@@ -118,19 +118,19 @@ impl Desk {
         let Some(name) = &premise.total else {
             return Ok(Some(key));
         };
-        Ok(book
+        Ok(rulebook
             .space_of(&key)
             .and_then(|space| total_key(space, &key, name)))
     }
 }
 
 /// Returns the key of the record to which the field `name` of `row` refers.
-fn referred_key(row: &Row, name: &str, space: &Space, book: &Book) -> Option<Bytes> {
+fn referred_key(row: &Row, name: &str, space: &Space, rulebook: &ActiveRulebook) -> Option<Bytes> {
     let Kind::Reference { space: target } = &space.field(name)?.kind else {
         return None;
     };
     let short_key = row.fields()?.get(name).and_then(Json::text)?;
-    Some(whole_key(book.named(target)?, short_key))
+    Some(whole_key(rulebook.named(target)?, short_key))
 }
 
 /// Returns the key whose version changes with the total `name` of the record `key`. The members
@@ -147,7 +147,7 @@ fn total_key(space: &Space, key: &[u8], name: &str) -> Option<Bytes> {
 }
 
 /// Returns whether a task that writes in the space `target` can have a premise with this `key`.
-pub(crate) fn may_be_premise(key: &[u8], target: &str, book: &Book) -> bool {
+pub(crate) fn may_be_premise(key: &[u8], target: &str, rulebook: &ActiveRulebook) -> bool {
     let has_key = |space: &Space| {
         let mut totals = space.totals.iter();
         key.starts_with(&space.prefix)
@@ -157,8 +157,8 @@ pub(crate) fn may_be_premise(key: &[u8], target: &str, book: &Book) -> bool {
             })
     };
 
-    let actions = book.spaces().iter().flat_map(|space| &space.actions);
+    let actions = rulebook.spaces().iter().flat_map(|space| &space.actions);
     let tasks = actions.filter(|action| action.is_task && action.target == target);
     let names = tasks.flat_map(|task| task.inputs.keys());
-    names.filter_map(|name| book.named(name)).any(has_key)
+    names.filter_map(|name| rulebook.named(name)).any(has_key)
 }

@@ -17,7 +17,7 @@ use crate::desk::Desk;
 use crate::mirror::current::{Current, not_current};
 use crate::mirror::table::KeyRange;
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 pub(crate) struct Found {
     /// The most urgent tasks on the records of each company.
@@ -33,7 +33,7 @@ pub(crate) struct Scans(Mutex<BTreeMap<(String, String), Scan>>);
 
 #[derive(Default)]
 struct Scan {
-    book: Arc<Book>,
+    rulebook: Arc<ActiveRulebook>,
     open: OpenTasks,
     /// Whether the members have confirmed each doubtful task.
     verdicts: HashMap<Digest, bool>,
@@ -46,19 +46,19 @@ impl Desk {
         current: Current,
         space: &Space,
         action: &Action,
-        book: &Arc<Book>,
+        rulebook: &Arc<ActiveRulebook>,
     ) -> Result<Found, Problem> {
         self.mirror.await_spaces(current, &inputs_of(action)).await;
 
         // One scan runs at a time, however many people ask.
         let mut scans = self.scans.0.lock().await;
-        let (snapshot, cut_writers) = self.snapshot(current, space, action, book)?;
-        scans.retain(|_, scan| Arc::ptr_eq(&scan.book, book));
+        let (snapshot, cut_writers) = self.snapshot(current, space, action, rulebook)?;
+        scans.retain(|_, scan| Arc::ptr_eq(&scan.rulebook, rulebook));
         let scan = scans
             .entry((space.name.clone(), action.name.clone()))
             .or_default();
 
-        scan.book = Arc::clone(book);
+        scan.rulebook = Arc::clone(rulebook);
         scan.open.update(&snapshot);
         drop(snapshot);
 
@@ -94,15 +94,15 @@ impl Desk {
         current: Current,
         space: &'a Space,
         action: &'a Action,
-        book: &'a Book,
+        rulebook: &'a ActiveRulebook,
     ) -> Result<(Snapshot<'a>, BTreeSet<String>), Problem> {
         let copy = self.mirror.read_current(current, &inputs_of(action))?;
-        if copy.book.text != book.text {
+        if copy.rulebook.text != rulebook.text {
             return Err(not_current("the rulebook has just changed"));
         }
 
         let mut snapshot = Snapshot {
-            book,
+            rulebook,
             action,
             space: &space.name,
             company: &self.company,
@@ -146,7 +146,7 @@ impl Desk {
                 if current.is_overdue() {
                     return Err(not_current("the desk is still checking its tasks"));
                 }
-                let found = self.availability(action, &row, &scan.book).await?;
+                let found = self.availability(action, &row, &scan.rulebook).await?;
                 scan.verdicts
                     .insert(doubt, found != Availability::Unavailable);
             }

@@ -16,7 +16,7 @@ use crate::access::caller::{Caller, Identity};
 use crate::access::rights::Right;
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 
 #[derive(Default)]
@@ -45,11 +45,11 @@ struct Saved {
 /// Returns whether `caller` can be one of the `needed` approvers.
 pub(super) fn may_approve(
     caller: &Caller,
-    book: &Book,
+    rulebook: &ActiveRulebook,
     spaces: &BTreeSet<String>,
     needed: usize,
 ) -> bool {
-    (caller.is_person() || needed == 1) && may(caller, Right::Approve, book, spaces)
+    (caller.is_person() || needed == 1) && may(caller, Right::Approve, rulebook, spaces)
 }
 
 impl Approvals {
@@ -58,11 +58,12 @@ impl Approvals {
     pub(super) fn awaits(
         &self,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         spaces: &BTreeSet<String>,
         needed: usize,
     ) -> bool {
-        may_approve(caller, book, spaces, needed) && (self.by.len() >= needed || !self.has(caller))
+        may_approve(caller, rulebook, spaces, needed)
+            && (self.by.len() >= needed || !self.has(caller))
     }
 
     fn has(&self, caller: &Caller) -> bool {
@@ -101,7 +102,7 @@ impl Desk {
     pub(super) fn approvals(
         &self,
         id: &Digest,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         spaces: &BTreeSet<String>,
     ) -> Result<Approvals, Problem> {
         let saved: Saved = self.store.get(Shelf::Approvals, id)?.unwrap_or_default();
@@ -110,7 +111,7 @@ impl Desk {
         for identity in &saved.by {
             if let Some(sign_outs) = saved.sign_outs.get(&identity.subject)
                 && let Some(approver) = self.files.person(identity, *sign_outs, &self.config)?
-                && may(&approver, Right::Approve, book, spaces)
+                && may(&approver, Right::Approve, rulebook, spaces)
             {
                 by.push(approver);
             }
@@ -129,17 +130,17 @@ impl Desk {
         caller: &Caller,
         id: Digest,
         space: &str,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(String, usize), Problem> {
         let spaces = BTreeSet::from([space.to_owned()]);
-        let needed = self.approvers_max(space, book);
-        require_known(self.config.two_people_names(), book)?;
-        if !may_approve(caller, book, &spaces, needed) {
+        let needed = self.approvers_max(space, rulebook);
+        require_known(self.config.two_people_names(), rulebook)?;
+        if !may_approve(caller, rulebook, &spaces, needed) {
             return Err(Code::Forbidden.because("two people must approve this"));
         }
 
         self.confirm(caller)?;
-        let mut approvals = self.approvals(&id, book, &spaces)?;
+        let mut approvals = self.approvals(&id, rulebook, &spaces)?;
         approvals.add(caller, needed);
         let people = people_of(&approvals.by);
         let missing = needed.saturating_sub(approvals.by.len());

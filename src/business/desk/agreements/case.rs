@@ -28,7 +28,7 @@ use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 use crate::writes::journal::outcome_unknown;
 
@@ -202,8 +202,13 @@ impl Case {
 }
 
 /// Returns whether `caller` has `right` in each of the `spaces`.
-pub(crate) fn may(caller: &Caller, right: Right, book: &Book, spaces: &BTreeSet<String>) -> bool {
-    spaces.iter().all(|name| caller.may(right, book, name))
+pub(crate) fn may(
+    caller: &Caller,
+    right: Right,
+    rulebook: &ActiveRulebook,
+    spaces: &BTreeSet<String>,
+) -> bool {
+    spaces.iter().all(|name| caller.may(right, rulebook, name))
 }
 
 impl Desk {
@@ -211,14 +216,18 @@ impl Desk {
     pub(crate) async fn case(&self, caller: &Caller, id: Digest) -> Result<Case, Problem> {
         // A copy that lags could miss the erasure of a value that the terms contain.
         self.current().await?;
-        let book = self.mirror.book();
-        let found = self.load(id, &book).await?;
-        let readable = found.filter(|case| may(caller, Right::ReadWhole, &book, &case.spaces));
+        let rulebook = self.mirror.rulebook();
+        let found = self.load(id, &rulebook).await?;
+        let readable = found.filter(|case| may(caller, Right::ReadWhole, &rulebook, &case.spaces));
         readable
             .ok_or_else(|| Code::NotFound.because("there is no such agreement that you may read"))
     }
 
-    pub(crate) async fn load(&self, mut id: Digest, book: &Book) -> Result<Option<Case>, Problem> {
+    pub(crate) async fn load(
+        &self,
+        mut id: Digest,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Option<Case>, Problem> {
         if let Some(draft) = self.draft(&id)? {
             match draft.stage {
                 Stage::Sent { id: sent } => id = sent,
@@ -229,14 +238,14 @@ impl Desk {
                 | Stage::Rejected
                 | Stage::Withdrawn
                 | Stage::Erased => {
-                    let mut case = self.case_of_draft(draft, book)?;
-                    Box::pin(self.hide_if_erased(&mut case, book)).await?;
+                    let mut case = self.case_of_draft(draft, rulebook)?;
+                    Box::pin(self.hide_if_erased(&mut case, rulebook)).await?;
                     return Ok(Some(case));
                 }
             }
         }
 
-        let Some(mut case) = Box::pin(self.load_unchecked(id, book)).await? else {
+        let Some(mut case) = Box::pin(self.load_unchecked(id, rulebook)).await? else {
             return Ok(None);
         };
         if case.opened.is_ok()
@@ -252,7 +261,7 @@ impl Desk {
     pub(super) async fn load_unchecked(
         &self,
         id: Digest,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Option<Case>, Problem> {
         let mut page = self.client.agreement(id).await?;
         let Some(sealed) = page.answer.agreements.pop() else {
@@ -265,7 +274,7 @@ impl Desk {
             Err(error) => Err(reason_to_hide(error)?),
         };
         Ok(Some(Case {
-            spaces: spaces_of(&sealed, book),
+            spaces: spaces_of(&sealed, rulebook),
             sealed,
             opened,
             draft: None,
@@ -273,7 +282,11 @@ impl Desk {
         }))
     }
 
-    pub(crate) fn case_of_draft(&self, draft: Draft, book: &Book) -> Result<Case, Problem> {
+    pub(crate) fn case_of_draft(
+        &self,
+        draft: Draft,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Case, Problem> {
         let mut agreement = Agreement::draft(
             draft.id,
             draft.proposal()?,
@@ -293,7 +306,7 @@ impl Desk {
             Err(ERASED.to_owned())
         };
         Ok(Case {
-            spaces: spaces_of(&agreement, book),
+            spaces: spaces_of(&agreement, rulebook),
             opened,
             sealed: agreement,
             draft: Some(draft),
@@ -320,11 +333,11 @@ impl Desk {
     pub(super) async fn watch_erasable(
         &self,
         draft: &mut Draft,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
-        let agreement = self.case_of_draft(draft.clone(), book)?.sealed;
+        let agreement = self.case_of_draft(draft.clone(), rulebook)?.sealed;
         let is_erasable = |key: &Bytes, set: Option<&FieldSet>| {
-            let Some(space) = book.space_of(key) else {
+            let Some(space) = rulebook.space_of(key) else {
                 return false;
             };
             let is_named = |name: &str| {
@@ -345,7 +358,7 @@ impl Desk {
         if !keys.is_empty() {
             let current = self.current().await?;
             for keys in keys.chunks(READS_AT_ONCE) {
-                let reads = keys.iter().map(|(key, _)| self.see(key, current, book));
+                let reads = keys.iter().map(|(key, _)| self.see(key, current, rulebook));
                 let found = try_join_all(reads).await?;
                 draft.erasable.extend(found.into_iter().flatten());
             }
@@ -363,9 +376,9 @@ impl Desk {
         &self,
         key: &[u8],
         current: Current,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Option<Seen>, Problem> {
-        let Some(space) = book.space_of(key) else {
+        let Some(space) = rulebook.space_of(key) else {
             return Ok(None);
         };
         let mut row = self.mirror.last_known_row(key);
@@ -388,13 +401,17 @@ impl Desk {
     }
 
     /// Hides the terms of a draft whose record may have been erased.
-    pub(crate) async fn hide_if_erased(&self, case: &mut Case, book: &Book) -> Result<(), Problem> {
+    pub(crate) async fn hide_if_erased(
+        &self,
+        case: &mut Case,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
         let Some(draft) = &case.draft else {
             return Ok(());
         };
 
         for seen in &draft.erasable {
-            let is_hidden = match self.may_be_erased_since(seen, book).await {
+            let is_hidden = match self.may_be_erased_since(seen, rulebook).await {
                 Ok(may_be_erased) => may_be_erased,
                 Err(problem) if problem.code.is_inconclusive() => return Err(problem),
                 // A key that the desk cannot read must not keep people from rejecting the draft.
@@ -410,8 +427,12 @@ impl Desk {
 
     /// Returns whether the record may have been erased since it was `seen`. If it has been deleted
     /// or written again, only its history shows that.
-    async fn may_be_erased_since(&self, seen: &Seen, book: &Book) -> Result<bool, Problem> {
-        let space = book.space_of(&seen.key);
+    async fn may_be_erased_since(
+        &self,
+        seen: &Seen,
+        rulebook: &ActiveRulebook,
+    ) -> Result<bool, Problem> {
+        let space = rulebook.space_of(&seen.key);
         let Some(space) = space.filter(|space| seen.is_traceable_in(space)) else {
             return Ok(true);
         };
@@ -508,7 +529,12 @@ impl Desk {
 
     /// Returns whether `caller` may reject the agreement, or withdraw it if it is ours. Both take
     /// a signature, so the right to write is enough only for a draft.
-    pub(crate) fn may_reject(&self, caller: &Caller, book: &Book, case: &Case) -> bool {
+    pub(crate) fn may_reject(
+        &self,
+        caller: &Caller,
+        rulebook: &ActiveRulebook,
+        case: &Case,
+    ) -> bool {
         let agreement = &case.sealed;
         let is_ours = agreement.proposer.signer.as_ref() == Some(&self.signer);
         let is_party = agreement
@@ -516,7 +542,7 @@ impl Desk {
             .iter()
             .any(|party| self.answers_for(&party.who));
 
-        let has = |right| may(caller, right, book, &case.spaces);
+        let has = |right| may(caller, right, rulebook, &case.spaces);
         (is_ours || is_party) && has(Right::Approve) || case.draft.is_some() && has(Right::Write)
     }
 
@@ -544,17 +570,23 @@ fn erasable_fields(space: &Space) -> Vec<String> {
     erasable.map(|field| field.name.clone()).collect()
 }
 
-fn spaces_of(agreement: &Agreement, book: &Book) -> BTreeSet<String> {
+fn spaces_of(agreement: &Agreement, rulebook: &ActiveRulebook) -> BTreeSet<String> {
     let all = agreement.outline().into_owned();
     let all = all.without_title().without_people();
-    let name = |key: &Bytes| book.name_for(record_of_part(key).unwrap_or(key)).to_owned();
+    let name = |key: &Bytes| {
+        rulebook
+            .name_for(record_of_part(key).unwrap_or(key))
+            .to_owned()
+    };
     let changed = BTreeSet::from_iter(all.changes.iter().map(|(key, _)| name(key)));
 
     // Whoever may approve a task's change needs no further right for what has opened the task.
     let mut spaces = changed.clone();
     for (key, condition) in &all.conditions {
         let is_premise = matches!(condition, Condition::Version(_))
-            && changed.iter().any(|space| may_be_premise(key, space, book));
+            && changed
+                .iter()
+                .any(|space| may_be_premise(key, space, rulebook));
         if !is_premise && !is_erasure_count(key) {
             spaces.insert(name(key));
         }

@@ -19,7 +19,7 @@ use crate::access::rights::Right;
 use crate::api::{self, ClosingDecided, ClosingEffect, Inbox, InboxItem, ItemKind, Subject};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// Finding the waiting closings lists all closings, so the inboxes share the result until the next
 /// transaction. A closing also advances without one, so they do that for at most this long.
@@ -113,15 +113,15 @@ impl Waiting {
         }
     }
 
-    fn is_for(&self, caller: &Caller, book: &Book) -> bool {
-        let space = book.space_of(&self.prefix);
-        space.is_some_and(|space| caller.may(Right::Approve, book, &space.name))
+    fn is_for(&self, caller: &Caller, rulebook: &ActiveRulebook) -> bool {
+        let space = rulebook.space_of(&self.prefix);
+        space.is_some_and(|space| caller.may(Right::Approve, rulebook, &space.name))
     }
 }
 
 /// Returns whether `matter` is a closing that the caller can decide at the desk.
-pub(crate) fn is_listed(matter: &Matter, caller: &Caller, book: &Book) -> bool {
-    Waiting::of(matter).is_some_and(|closing| closing.is_for(caller, book))
+pub(crate) fn is_listed(matter: &Matter, caller: &Caller, rulebook: &ActiveRulebook) -> bool {
+    Waiting::of(matter).is_some_and(|closing| closing.is_for(caller, rulebook))
 }
 
 impl Desk {
@@ -129,19 +129,19 @@ impl Desk {
         &self,
         inbox: &mut Inbox,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
-        for closing in self.closings_for(caller, book, LIST_AGE_MAX).await? {
-            let space = book.name_for(&closing.prefix).to_owned();
+        for closing in self.closings_for(caller, rulebook, LIST_AGE_MAX).await? {
+            let space = rulebook.name_for(&closing.prefix).to_owned();
             let spaces = BTreeSet::from([space.clone()]);
-            let needed = self.approvers_max(&space, book);
-            let approvals = self.approvals(&closing.id(), book, &spaces)?;
+            let needed = self.approvers_max(&space, rulebook);
+            let approvals = self.approvals(&closing.id(), rulebook, &spaces)?;
             let shown = api::Closing {
                 id: closing.id(),
                 space,
-                prefix: book.short_key(&closing.prefix),
+                prefix: rulebook.short_key(&closing.prefix),
                 asked_by: closing.asked_by.signer.clone(),
-                may_decide: approvals.awaits(caller, book, &spaces, needed),
+                may_decide: approvals.awaits(caller, rulebook, &spaces, needed),
                 may_decline: closing.expires_us.is_some(),
                 approved_by: approvals.names(),
             };
@@ -156,22 +156,22 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<ClosingEffect, Problem> {
-        let book = self.mirror.book();
-        let closing = self.find_closing(caller, &book, id).await?;
+        let rulebook = self.mirror.rulebook();
+        let closing = self.find_closing(caller, &rulebook, id).await?;
         let effect = Box::pin(effects::of_closing(&self.ledger, &closing.prefix)).await?;
 
         let reading = effect
             .reading_spaces
             .iter()
-            .filter_map(|prefix| book.space_of(prefix));
+            .filter_map(|prefix| rulebook.space_of(prefix));
         let mut reading_spaces = Vec::from_iter(reading.map(|space| space.name.clone()));
-        reading_spaces.retain(|name| caller.may(Right::Read, &book, name));
+        reading_spaces.retain(|name| caller.may(Right::Read, &rulebook, name));
         Ok(ClosingEffect {
             records: effect.entries.total(),
             reading_spaces,
             agreements: effect.agreements.len(),
             is_complete: effect.gaps.is_empty(),
-            obstacle: self.why_unfinished(&closing, &book).await?,
+            obstacle: self.why_unfinished(&closing, &rulebook).await?,
         })
     }
 
@@ -181,20 +181,20 @@ impl Desk {
         id: Digest,
     ) -> Result<ClosingDecided, Problem> {
         let _turn = self.lock_case(&id).await;
-        let book = self.mirror.book();
-        let closing = self.find_closing(caller, &book, id).await?;
-        if let Some(reason) = self.why_unfinished(&closing, &book).await? {
+        let rulebook = self.mirror.rulebook();
+        let closing = self.find_closing(caller, &rulebook, id).await?;
+        if let Some(reason) = self.why_unfinished(&closing, &rulebook).await? {
             return Err(Code::Rule.because(reason));
         }
 
-        let space = book.name_for(&closing.prefix);
-        let (people, approvals_missing) = self.approve_step(caller, id, space, &book).await?;
+        let space = rulebook.name_for(&closing.prefix);
+        let (people, approvals_missing) = self.approve_step(caller, id, space, &rulebook).await?;
         if approvals_missing == 0 {
             let consent = Operation::AdvanceClosing {
                 prefix: closing.prefix,
                 consent: Some(closing.contents),
             };
-            self.answer_closing(&consent, &people, &book).await?;
+            self.answer_closing(&consent, &people, &rulebook).await?;
         }
         Ok(ClosingDecided { approvals_missing })
     }
@@ -204,15 +204,15 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<ClosingDecided, Problem> {
-        let book = self.mirror.book();
-        let closing = self.find_closing(caller, &book, id).await?;
+        let rulebook = self.mirror.rulebook();
+        let closing = self.find_closing(caller, &rulebook, id).await?;
         if closing.expires_us.is_none() {
             return Err(Code::Closed.because("the members have voted for this closing"));
         }
 
         self.confirm(caller)?;
         let refusal = Operation::CancelClosing(closing.prefix);
-        self.answer_closing(&refusal, &caller.identity.person, &book)
+        self.answer_closing(&refusal, &caller.identity.person, &rulebook)
             .await?;
         Ok(ClosingDecided {
             approvals_missing: 0,
@@ -223,9 +223,9 @@ impl Desk {
         &self,
         answer: &Operation,
         people: &str,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
-        self.sign_answer(answer, book).await?;
+        self.sign_answer(answer, rulebook).await?;
 
         // These operations have no room for a person on the ledger.
         tracing::info!(?answer, people, "answered a closing");
@@ -235,13 +235,13 @@ impl Desk {
     async fn why_unfinished(
         &self,
         closing: &Waiting,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Option<String>, Problem> {
         if is_voted(&closing.asked_by) {
             return Ok(None);
         }
 
-        let rulebook = book.rulebook.as_ref();
+        let rulebook = rulebook.parsed.as_ref();
         let prefix = &closing.prefix;
         let mut found = Box::pin(unfinished(&self.ledger, rulebook, prefix)).await;
         if matches!(found, Ok(None)) && can_be_in_breach(rulebook, prefix) {
@@ -254,10 +254,10 @@ impl Desk {
     async fn find_closing(
         &self,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         id: Digest,
     ) -> Result<Waiting, Problem> {
-        let all = self.closings_for(caller, book, Duration::ZERO).await;
+        let all = self.closings_for(caller, rulebook, Duration::ZERO).await;
         let all = all.map_err(Problem::of_read)?;
         let found = all.into_iter().find(|closing| closing.id() == id);
         found.ok_or_else(|| Code::NotFound.because("no such closing waits for your decision"))
@@ -266,7 +266,7 @@ impl Desk {
     async fn closings_for(
         &self,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         age_max: Duration,
     ) -> Result<Vec<Waiting>, Problem> {
         let cached = self.waiting_closings.0.lock().await.clone();
@@ -277,7 +277,7 @@ impl Desk {
             }
             Some(_) | None => Box::pin(self.read_closings(sequence)).await?,
         };
-        all.retain(|closing| closing.is_for(caller, book));
+        all.retain(|closing| closing.is_for(caller, rulebook));
         Ok(all)
     }
 

@@ -16,7 +16,7 @@ use crate::access::caller::Caller;
 use crate::api::{AgreementState as State, Decided, Ending};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::writes::journal::Failure;
 
 impl Desk {
@@ -27,29 +27,29 @@ impl Desk {
         digest: Digest,
     ) -> Result<Decided, Problem> {
         let _turn = self.lock_case(&id).await;
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let case = self.case(caller, id).await?;
-        let needed = self.approvers_needed(&case, &book).await?;
-        if !may_approve(caller, &book, &case.spaces, needed) {
+        let needed = self.approvers_needed(&case, &rulebook).await?;
+        if !may_approve(caller, &rulebook, &case.spaces, needed) {
             return Err(Code::Forbidden.because("you may not approve this agreement"));
         }
 
         if let Some(draft) = &case.draft
             && self.is_on_its_way(draft).await?
         {
-            return Ok(Box::pin(self.send_draft(draft.clone(), &[], None, &book)).await?);
+            return Ok(Box::pin(self.send_draft(draft.clone(), &[], None, &rulebook)).await?);
         }
         if !self.is_our_turn(&case) {
             return self.acceptance_of(&case).ok_or_else(|| closed(&case));
         }
 
         let approval = async {
-            self.require_shown(&case, digest, &book).await?;
+            self.require_shown(&case, digest, &rulebook).await?;
             let acceptance = self.check_acceptable(&case).await?;
             if let Ok(opened) = &case.opened {
                 self.check_documents(opened).await?;
             }
-            self.approve(caller, &case, needed, Some(digest), acceptance, &book)
+            self.approve(caller, &case, needed, Some(digest), acceptance, &rulebook)
                 .await
         };
         match Box::pin(approval).await.map_err(Problem::from) {
@@ -76,9 +76,9 @@ impl Desk {
         digest: Digest,
     ) -> Result<Decided, Problem> {
         let _turn = self.lock_case(&id).await;
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let case = self.case(caller, id).await?;
-        if !self.may_reject(caller, &book, &case) {
+        if !self.may_reject(caller, &rulebook, &case) {
             return Err(Code::Forbidden.because("you may not reject this agreement"));
         }
 
@@ -86,7 +86,7 @@ impl Desk {
         match case.state() {
             State::Rejected => return Ok(decided(id, State::Rejected, 0)),
             State::Executed | State::Expired => return Err(closed(&case)),
-            State::Draft | State::Open => self.require_shown(&case, digest, &book).await?,
+            State::Draft | State::Open => self.require_shown(&case, digest, &rulebook).await?,
         }
 
         let person = &caller.identity.person;
@@ -113,7 +113,7 @@ impl Desk {
                 ));
             }
             None => {
-                if let Err(problem) = self.sign_answer(&Operation::Reject(id), &book).await {
+                if let Err(problem) = self.sign_answer(&Operation::Reject(id), &rulebook).await {
                     // Somebody else may have rejected it meanwhile.
                     if self.case(caller, id).await?.state() == State::Rejected {
                         return Ok(decided(id, State::Rejected, 0));
@@ -125,12 +125,18 @@ impl Desk {
 
         // A rejection has no room for a person on the ledger.
         tracing::info!(agreement = %id, person, "rejected an agreement");
-        self.note_ending(&case, ending, Some(person), &book).await?;
+        self.note_ending(&case, ending, Some(person), &rulebook)
+            .await?;
         Ok(decided(id, State::Rejected, 0))
     }
 
-    async fn require_shown(&self, case: &Case, digest: Digest, book: &Book) -> Result<(), Problem> {
-        if self.terms(case, book).await?.digest == digest {
+    async fn require_shown(
+        &self,
+        case: &Case,
+        digest: Digest,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
+        if self.terms(case, rulebook).await?.digest == digest {
             return Ok(());
         }
         Err(Code::Changed
@@ -146,15 +152,15 @@ impl Desk {
         needed: usize,
         digest: Option<Digest>,
         acceptance: Option<Acceptance>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Decided, Failure> {
-        require_known(self.config.two_people_names(), book)?;
+        require_known(self.config.two_people_names(), rulebook)?;
         let id = case.sealed.id;
 
         self.confirm(caller)?;
         let mut approvals = Approvals::default();
         if needed > 1 {
-            approvals = self.approvals(&id, book, &case.spaces)?;
+            approvals = self.approvals(&id, rulebook, &case.spaces)?;
         }
         if let Some(digest) = digest {
             approvals.keep_only_for(digest);
@@ -164,7 +170,7 @@ impl Desk {
         if approvals.by.len() < needed {
             approvals.digest = digest.or(approvals.digest);
             if approvals.digest.is_none() {
-                approvals.digest = Some(Box::pin(self.terms(case, book)).await?.digest);
+                approvals.digest = Some(Box::pin(self.terms(case, rulebook)).await?.digest);
             }
             let missing = needed - approvals.by.len();
             self.save_approvals(&id, approvals).await?;
@@ -175,7 +181,7 @@ impl Desk {
             Some(draft) => {
                 // The offer must end at the deadline that the inbox has shown to its approver.
                 let seconds_left = digest.is_some().then(|| case.seconds_left());
-                self.send_draft(draft.clone(), &approvals.by, seconds_left, book)
+                self.send_draft(draft.clone(), &approvals.by, seconds_left, rulebook)
                     .await
             }
             None => {
@@ -183,7 +189,7 @@ impl Desk {
                 let acceptance = acceptance.expect("only a draft must lack an acceptance");
                 let people = people_of(&approvals.by);
                 let state = self
-                    .sign_acceptance(acceptance, opened, &people, book)
+                    .sign_acceptance(acceptance, opened, &people, rulebook)
                     .await?;
                 Ok(decided(id, state, 0))
             }

@@ -21,7 +21,7 @@ use crate::actions::premises::Premises;
 use crate::api::{self, AgreementState as State, Decided, Ending};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 use crate::writes::journal::{Attempt, Failure, Ticket, outcome_unknown};
 use crate::writes::plan::{Plan, encode, proposed_terms};
@@ -40,11 +40,11 @@ impl Desk {
         request: api::Proposal,
         premises: Premises,
     ) -> Result<Decided, Problem> {
-        let book = self
-            .book_for(|book| Plan::of(&request.changes, caller, book).is_ok())
+        let rulebook = self
+            .rulebook_for(|rulebook| Plan::of(&request.changes, caller, rulebook).is_ok())
             .await?;
         let allowed = async {
-            let mut terms = self.plan(&request.changes, caller, &book).await?.terms;
+            let mut terms = self.plan(&request.changes, caller, &rulebook).await?.terms;
             premises.add_to(&mut terms);
 
             // A malformed request must not use up its idempotency key.
@@ -60,17 +60,17 @@ impl Desk {
         let first_time = async |attempt: Attempt| {
             let _turn = self.lock_case(&id).await;
             if let Some(draft) = self.draft(&id)? {
-                return self.submit_draft(caller, draft, &book).await;
+                return self.submit_draft(caller, draft, &rulebook).await;
             }
 
             let trial = async {
-                Box::pin(self.check_places(&terms, &book)).await?;
-                self.try_terms(&terms, &request.parties, &book).await
+                Box::pin(self.check_places(&terms, &rulebook)).await?;
+                self.try_terms(&terms, &request.parties, &rulebook).await
             };
             self.heed(trial.await, attempt).await?;
 
             // The approvers must see the figures that will be signed.
-            let terms = self.with_filled(terms.clone(), &book).await?;
+            let terms = self.with_filled(terms.clone(), &rulebook).await?;
             let operation = encode_proposal(&request, terms.clone(), &self.company)?;
 
             let mut draft = Draft {
@@ -82,13 +82,15 @@ impl Desk {
                 refusals: 0,
                 ledger_id: Some(attempt.id),
                 is_write: request.parties.is_empty(),
-                needs_two_people: self.needs_two_people(&terms, Some(caller), &book).await?,
+                needs_two_people: self
+                    .needs_two_people(&terms, Some(caller), &rulebook)
+                    .await?,
                 erased: BTreeSet::new(),
                 erasable: Vec::new(),
                 is_purged: false,
             };
-            Box::pin(self.watch_erasable(&mut draft, &book)).await?;
-            self.submit_draft(caller, draft, &book).await
+            Box::pin(self.watch_erasable(&mut draft, &rulebook)).await?;
+            self.submit_draft(caller, draft, &rulebook).await
         };
 
         let proposed = self.once(ticket, async |attempt| {
@@ -106,7 +108,7 @@ impl Desk {
             // Another desk may have sent this request with other defaults or figures.
             let stated = proposal_for(&request, terms.clone(), &self.company)?;
             let people = people_of(slice::from_ref(caller));
-            let earlier = self.earlier_agreement(&stated, &people, attempt.id, &book);
+            let earlier = self.earlier_agreement(&stated, &people, attempt.id, &rulebook);
             match Box::pin(earlier).await? {
                 Some(agreement) => Ok(decided(agreement, State::Open, 0)),
                 None => Err(failure),
@@ -120,7 +122,7 @@ impl Desk {
         &self,
         author: &Caller,
         draft: Draft,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Decided, Failure> {
         if let Stage::Sent { id } = draft.stage {
             return Ok(decided(id, State::Open, 0));
@@ -129,10 +131,10 @@ impl Desk {
             return Err(outcome_unknown().into());
         }
         if self.is_on_its_way(&draft).await? {
-            return Box::pin(self.send_draft(draft, &[], None, book)).await;
+            return Box::pin(self.send_draft(draft, &[], None, rulebook)).await;
         }
 
-        let case = self.case_of_draft(draft.clone(), book)?;
+        let case = self.case_of_draft(draft.clone(), rulebook)?;
         if !case.is_undecided() {
             return Ok(decided(draft.id, case.state(), 0));
         }
@@ -140,11 +142,11 @@ impl Desk {
             return Err(Code::Rejected.because(reason).into());
         }
 
-        let needed = self.approvers_needed(&case, book).await?;
-        let is_approver = may_approve(author, book, &case.spaces, needed);
+        let needed = self.approvers_needed(&case, rulebook).await?;
+        let is_approver = may_approve(author, rulebook, &case.spaces, needed);
         if needed > usize::from(is_approver) {
             let open = self
-                .open_drafts(book)?
+                .open_drafts(rulebook)?
                 .into_iter()
                 .filter_map(|case| case.draft);
             let own = open.filter(|other| other.author.subject == author.identity.subject);
@@ -162,7 +164,7 @@ impl Desk {
         if !is_approver {
             return Ok(decided(draft.id, State::Draft, needed));
         }
-        Box::pin(self.approve(author, &case, needed, None, None, book)).await
+        Box::pin(self.approve(author, &case, needed, None, None, rulebook)).await
     }
 
     /// Returns whether `draft` was approved and signed, so that only its result is missing.
@@ -206,7 +208,7 @@ impl Desk {
             return self.require_unsent(&draft).await;
         }
         if self.is_on_its_way(&draft).await? {
-            self.send_draft(draft, &[], None, &self.mirror.book())
+            self.send_draft(draft, &[], None, &self.mirror.rulebook())
                 .await?;
         }
         Ok(())
@@ -219,7 +221,7 @@ impl Desk {
         mut draft: Draft,
         approvers: &[Caller],
         seconds_left: Option<u32>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Decided, Failure> {
         // The stage lets a repetition sign the same bytes.
         if !approvers.is_empty() {
@@ -257,17 +259,17 @@ impl Desk {
             if !draft.is_write {
                 self.confirm_approvers(approvers)?;
                 return self
-                    .sign_proposal(&proposal, &people, attempt.id, book)
+                    .sign_proposal(&proposal, &people, attempt.id, rulebook)
                     .await
                     .map(Some);
             }
 
             let terms = proposed_terms(&proposal);
-            self.heed(Box::pin(self.check_places(&terms, book)).await, attempt)
+            self.heed(Box::pin(self.check_places(&terms, rulebook)).await, attempt)
                 .await?;
             self.confirm_approvers(approvers)?;
             keys = self
-                .sign_write(&terms, &people, attempt.id, book)
+                .sign_write(&terms, &people, attempt.id, rulebook)
                 .await?
                 .keys;
             Ok(None)
@@ -279,8 +281,8 @@ impl Desk {
                 (Stage::Sent { id }, decided(id, State::Open, 0))
             }
             Ok(None) => {
-                let case = self.case_of_draft(draft.clone(), book)?;
-                self.note_ending(&case, Ending::Executed, Some(&people), book)
+                let case = self.case_of_draft(draft.clone(), rulebook)?;
+                self.note_ending(&case, Ending::Executed, Some(&people), rulebook)
                     .await?;
                 (Stage::Written, decided(draft.id, State::Executed, 0))
             }
@@ -293,7 +295,7 @@ impl Desk {
         draft.stage = stage;
         self.save_draft(&draft).await?;
         Ok(Decided {
-            keys: keys.iter().map(|key| book.short_key(key)).collect(),
+            keys: keys.iter().map(|key| rulebook.short_key(key)).collect(),
             ..result
         })
     }

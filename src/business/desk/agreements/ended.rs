@@ -25,7 +25,7 @@ use crate::api::{Ended, Ending, Signer};
 use crate::desk::Desk;
 use crate::inbox::lasting;
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::{Shelf, key_of};
 
 /// The most ended proposals in an inbox, and the most that the desk keeps for one author. The
@@ -58,7 +58,7 @@ impl Desk {
         case: &Case,
         ending: Ending,
         people: Option<&str>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
         let id = case.sealed.id;
         let known: Option<Note> = self.store.get(Shelf::Proposal, &id)?;
@@ -70,7 +70,7 @@ impl Desk {
             person: Some(people.to_owned()),
             person_name: None,
         });
-        self.end(&mut note, case, ending, closed_by, book);
+        self.end(&mut note, case, ending, closed_by, rulebook);
         self.save_note(&id, &note).await
     }
 
@@ -79,16 +79,16 @@ impl Desk {
         &self,
         caller: &Caller,
         undecided: Authors,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Vec<Ended>, Problem> {
-        let mut notes = Box::pin(self.update_notes(undecided, book)).await?;
+        let mut notes = Box::pin(self.update_notes(undecided, rulebook)).await?;
         let person = Some(&caller.identity.person);
         notes.sort_by_key(|note| (note.author.as_ref() != person, Reverse(note.time_s)));
 
         let readable = notes.into_iter().filter(|note| {
-            let names = note.prefixes.iter().map(|prefix| book.name_for(prefix));
+            let names = note.prefixes.iter().map(|prefix| rulebook.name_for(prefix));
             let spaces = names.map(str::to_owned).collect();
-            may(caller, Right::ReadWhole, book, &spaces)
+            may(caller, Right::ReadWhole, rulebook, &spaces)
         });
         let shown = readable.filter_map(|note| {
             let mut ended = note.ended?;
@@ -104,7 +104,11 @@ impl Desk {
     }
 
     /// Brings the notes up to date, and returns those of the proposals that have ended.
-    async fn update_notes(&self, undecided: Authors, book: &Book) -> Result<Vec<Note>, Problem> {
+    async fn update_notes(
+        &self,
+        undecided: Authors,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Vec<Note>, Problem> {
         let mut notes = BTreeMap::from_iter(self.store.all::<Note>(Shelf::Proposal)?);
         let mut edits = Vec::new();
         for (id, author) in undecided {
@@ -148,7 +152,7 @@ impl Desk {
 
         let complete = async |(id, note): (Digest, Note)| match note.ended {
             Some(_) => Ok(Some(note)),
-            None => Box::pin(self.look_up(id, book)).await,
+            None => Box::pin(self.look_up(id, rulebook)).await,
         };
         let notes = stream::iter(kept).map(complete).buffered(LOADS_AT_ONCE);
         let notes: Vec<_> = notes.try_collect().await?;
@@ -156,7 +160,11 @@ impl Desk {
     }
 
     /// Completes the note of a proposal that has left the list, if it has ended recently.
-    async fn look_up(&self, id: Digest, book: &Book) -> Result<Option<Note>, Problem> {
+    async fn look_up(
+        &self,
+        id: Digest,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Option<Note>, Problem> {
         // A request that is ending it knows more than the ledger.
         let _turn = self.lock_case(&id).await;
         let mut note: Note = self.store.get(Shelf::Proposal, &id)?.unwrap_or_default();
@@ -165,7 +173,7 @@ impl Desk {
         }
 
         // A draft that has been sent leads to an agreement, which has its own note.
-        let loaded = self.load(id, book).await;
+        let loaded = self.load(id, rulebook).await;
         let loaded = loaded.or_else(|problem| lasting(problem).map(|_| None))?;
         let Some(case) = loaded.filter(|case| case.sealed.id == id) else {
             self.store.remove(Shelf::Proposal, &id).await.ok();
@@ -181,7 +189,7 @@ impl Desk {
             person_name: None,
             ..self.show_stamp(stamp)
         });
-        self.end(&mut note, &case, ending, closed_by, book);
+        self.end(&mut note, &case, ending, closed_by, rulebook);
         self.save_note(&id, &note).await.ok();
         Ok((!self.lifetime_of(&note).is_zero()).then_some(note))
     }
@@ -199,19 +207,26 @@ impl Desk {
         }
     }
 
-    fn end(&self, note: &mut Note, case: &Case, ending: Ending, by: Option<Signer>, book: &Book) {
-        let prefix_of = |name: &String| book.named(name).map(|space| space.prefix.to_vec());
+    fn end(
+        &self,
+        note: &mut Note,
+        case: &Case,
+        ending: Ending,
+        by: Option<Signer>,
+        rulebook: &ActiveRulebook,
+    ) {
+        let prefix_of = |name: &String| rulebook.named(name).map(|space| space.prefix.to_vec());
         let prefixes = case.spaces.iter().map(prefix_of);
         note.prefixes = prefixes.map(Option::unwrap_or_default).collect();
 
-        let topic = Topic::of(case, &self.company, book);
+        let topic = Topic::of(case, &self.company, rulebook);
         note.ended = Some(Ended {
             id: case.sealed.id,
             ending,
             ended: time::write(note.time_s * 1_000_000),
             closed_by: by,
-            title: lasting_title(case, book),
-            subject: topic.lasting_subject(&self.mirror, book),
+            title: lasting_title(case, rulebook),
+            subject: topic.lasting_subject(&self.mirror, rulebook),
             is_private: case.draft.is_some() || topic.is_key_private,
             is_own: false,
             is_news: false,

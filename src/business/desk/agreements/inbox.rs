@@ -32,7 +32,7 @@ use crate::desk::Desk;
 use crate::erasure::has_erasable_values;
 use crate::inbox::{lasting, tasks_performed_by};
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 
 pub(super) const LOADS_AT_ONCE: usize = 8;
@@ -77,19 +77,19 @@ pub(crate) struct Gists(Mutex<Cached>);
 
 #[derive(Default)]
 struct Cached {
-    book: Arc<Book>,
+    rulebook: Arc<ActiveRulebook>,
     by_id: HashMap<Digest, Arc<Gist>>,
 }
 
 impl Gist {
-    fn of(case: &Case, approvers: usize, own_company: &str, book: &Book) -> Self {
+    fn of(case: &Case, approvers: usize, own_company: &str, rulebook: &ActiveRulebook) -> Self {
         let mut lines = vec!["The terms cannot be shown".into()];
         let mut tasks = Vec::new();
         if let Ok(opened) = &case.opened {
-            lines = outline(opened, book);
+            lines = outline(opened, rulebook);
             for (key, value) in &opened.outline().changes {
                 let fields = value.as_deref().and_then(Json::parse).unwrap_or_default();
-                tasks.extend(tasks_performed_by(key, &fields, book));
+                tasks.extend(tasks_performed_by(key, &fields, rulebook));
             }
         }
 
@@ -103,22 +103,26 @@ impl Gist {
             approvers,
             lines: first.chain(rest).collect(),
             is_hidden: case.opened.is_err(),
-            copied_keys: copied_keys(case, book),
+            copied_keys: copied_keys(case, rulebook),
             made_at: Instant::now(),
             is_small: all.changes.len() + all.conditions.len() <= TRIED_KEYS_MAX,
             tasks,
-            topic: Topic::of(case, own_company, book),
+            topic: Topic::of(case, own_company, rulebook),
         }
     }
 }
 
 impl Gists {
     /// Drops the gists that are no longer needed, and returns the others.
-    fn retain(&self, open: &[Agreement], book: &Arc<Book>) -> HashMap<Digest, Arc<Gist>> {
+    fn retain(
+        &self,
+        open: &[Agreement],
+        rulebook: &Arc<ActiveRulebook>,
+    ) -> HashMap<Digest, Arc<Gist>> {
         let ids = BTreeSet::from_iter(open.iter().map(|agreement| agreement.id));
         let mut cached = lock(&self.0);
-        let is_current = Arc::ptr_eq(&cached.book, book);
-        cached.book = Arc::clone(book);
+        let is_current = Arc::ptr_eq(&cached.rulebook, rulebook);
+        cached.rulebook = Arc::clone(rulebook);
         cached.by_id.retain(|id, gist| {
             let is_due = gist.is_hidden && gist.made_at.elapsed() > HIDDEN_RETENTION;
             is_current && !is_due && ids.contains(id)
@@ -126,9 +130,9 @@ impl Gists {
         cached.by_id.clone()
     }
 
-    fn insert(&self, id: Digest, gist: &Arc<Gist>, book: &Arc<Book>) {
+    fn insert(&self, id: Digest, gist: &Arc<Gist>, rulebook: &Arc<ActiveRulebook>) {
         let mut cached = lock(&self.0);
-        if Arc::ptr_eq(&cached.book, book) {
+        if Arc::ptr_eq(&cached.rulebook, rulebook) {
             cached.by_id.insert(id, Arc::clone(gist));
         }
     }
@@ -138,22 +142,22 @@ impl Desk {
     pub(crate) async fn list_agreements(
         &self,
         caller: &Caller,
-        book: &Arc<Book>,
+        rulebook: &Arc<ActiveRulebook>,
     ) -> Result<Listing, Problem> {
         let open = self.open_agreements().await.map_err(Problem::of_read)?;
-        let known = self.gists.retain(&open, book);
+        let known = self.gists.retain(&open, rulebook);
 
         let gist_of = async |id: Digest| {
             if let Some(gist) = known.get(&id) {
                 return Ok(Some(Arc::clone(gist)));
             }
-            let Some(case) = self.load_unchecked(id, book).await? else {
+            let Some(case) = self.load_unchecked(id, rulebook).await? else {
                 return Ok(None);
             };
 
-            let approvers = self.approvers_needed(&case, book).await?;
-            let gist = Arc::new(Gist::of(&case, approvers, &self.company, book));
-            self.gists.insert(id, &gist, book);
+            let approvers = self.approvers_needed(&case, rulebook).await?;
+            let gist = Arc::new(Gist::of(&case, approvers, &self.company, rulebook));
+            self.gists.insert(id, &gist, rulebook);
             Ok::<_, Problem>(Some(gist))
         };
         let gists = stream::iter(&open).map(|agreement| gist_of(agreement.id));
@@ -174,26 +178,27 @@ impl Desk {
             }
         }
 
-        for mut case in self.open_drafts(book)? {
+        for mut case in self.open_drafts(rulebook)? {
             authors.insert(case.sealed.id, self.author_of(&case.sealed));
-            if let Err(problem) = Box::pin(self.hide_if_erased(&mut case, book)).await {
+            if let Err(problem) = Box::pin(self.hide_if_erased(&mut case, rulebook)).await {
                 inbox.problems.insert(lasting(problem)?);
                 continue;
             }
 
-            let approvers = self.approvers_needed(&case, book).await?;
-            let gist = Gist::of(&case, approvers, &self.company, book);
+            let approvers = self.approvers_needed(&case, rulebook).await?;
+            let gist = Gist::of(&case, approvers, &self.company, rulebook);
             listed.push((case.sealed, Arc::new(gist)));
         }
 
         let small = listed.iter().filter(|(_, gist)| gist.is_small);
         let ids = small.map(|(agreement, _)| agreement.id).collect();
-        self.refresh_obstacles(&ids, book).await;
+        self.refresh_obstacles(&ids, rulebook).await;
 
         for (agreement, gist) in &listed {
             let is_draft = gist.state == api::AgreementState::Draft;
             let is_our_turn = is_draft || self.is_awaited(agreement);
-            let Some(summary) = self.list_item(caller, book, agreement, gist, is_our_turn)? else {
+            let Some(summary) = self.list_item(caller, rulebook, agreement, gist, is_our_turn)?
+            else {
                 continue;
             };
 
@@ -201,7 +206,9 @@ impl Desk {
                 proposals.extend(gist.tasks.iter().map(|task| (*task, agreement.id)));
             }
             if is_our_turn {
-                inbox.items.push(item_of(&summary, agreement, gist, book));
+                inbox
+                    .items
+                    .push(item_of(&summary, agreement, gist, rulebook));
                 inbox.agreements.push(summary);
             } else {
                 inbox.sent.push(summary);
@@ -210,7 +217,7 @@ impl Desk {
         Ok(listing)
     }
 
-    pub(crate) fn open_drafts(&self, book: &Book) -> Result<Vec<Case>, Problem> {
+    pub(crate) fn open_drafts(&self, rulebook: &ActiveRulebook) -> Result<Vec<Case>, Problem> {
         let mut drafts = self.store.all::<Draft>(Shelf::Draft)?;
         drafts.sort_by_key(|(_, draft)| draft.created_s);
 
@@ -222,7 +229,7 @@ impl Desk {
                 .get::<Draft>(Shelf::DecidedDraft, &draft.id)?
                 .is_none()
             {
-                cases.push(self.case_of_draft(draft, book)?);
+                cases.push(self.case_of_draft(draft, rulebook)?);
             }
         }
         cases.retain(Case::is_undecided);
@@ -247,12 +254,12 @@ impl Desk {
     fn list_item(
         &self,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         agreement: &Agreement,
         gist: &Gist,
         is_our_turn: bool,
     ) -> Result<Option<AgreementSummary>, Problem> {
-        if !may(caller, Right::ReadWhole, book, &gist.spaces) {
+        if !may(caller, Right::ReadWhole, rulebook, &gist.spaces) {
             return Ok(None);
         }
 
@@ -263,22 +270,25 @@ impl Desk {
             })
         };
         let (subject, summary) = if gist.copied_keys.iter().all(is_intact) {
-            (gist.topic.subject(&self.mirror, book), gist.lines.clone())
+            (
+                gist.topic.subject(&self.mirror, rulebook),
+                gist.lines.clone(),
+            )
         } else {
             let advice = "A record may have been changed or erased, so open the agreement";
-            let subject = gist.topic.lasting_subject(&self.mirror, book);
+            let subject = gist.topic.lasting_subject(&self.mirror, rulebook);
             (subject, vec![advice.to_owned()])
         };
 
         let mut obstacle = None;
-        if may(caller, Right::SeeVerdicts, book, &gist.spaces) {
+        if may(caller, Right::SeeVerdicts, rulebook, &gist.spaces) {
             obstacle = self.obstacles.of(&agreement.id);
         }
 
-        let approvals = self.approvals(&agreement.id, book, &gist.spaces)?;
+        let approvals = self.approvals(&agreement.id, rulebook, &gist.spaces)?;
         let may_decide = is_our_turn
             && !gist.is_hidden
-            && approvals.awaits(caller, book, &gist.spaces, gist.approvers);
+            && approvals.awaits(caller, rulebook, &gist.spaces, gist.approvers);
         Ok(Some(AgreementSummary {
             head: self.show_head(agreement, gist.state),
             spaces: gist.spaces.clone(),
@@ -296,11 +306,12 @@ fn item_of(
     summary: &AgreementSummary,
     agreement: &Agreement,
     gist: &Gist,
-    book: &Book,
+    rulebook: &ActiveRulebook,
 ) -> InboxItem {
     let is_draft = gist.state == api::AgreementState::Draft;
     let title_of = |name: &String| {
-        book.named(name)
+        rulebook
+            .named(name)
             .map_or("Other records".into(), Space::title)
     };
     let spaces = Vec::from_iter(summary.spaces.iter().map(title_of)).join(", ");
@@ -326,14 +337,14 @@ fn item_of(
 }
 
 /// Returns [`Gist::copied_keys`]. A draft has none, because `hide_if_erased` checks it in full.
-fn copied_keys(case: &Case, book: &Book) -> Vec<Bytes> {
+fn copied_keys(case: &Case, rulebook: &ActiveRulebook) -> Vec<Bytes> {
     let (Ok(opened), None) = (&case.opened, &case.draft) else {
         return Vec::new();
     };
 
     let mut keys = Vec::new();
     for (key, condition) in &opened.ordinary_terms().conditions {
-        let is_erasable = match book.space_of(key) {
+        let is_erasable = match rulebook.space_of(key) {
             Some(space) => has_erasable_values(space),
             None => is_private(key) && record_of_part(key).is_none(),
         };

@@ -19,7 +19,7 @@ use super::case::{Case, Stage};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::review::unreadable;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::writes::plan::{check_types, encode, proposed_terms, terms_of};
 use crate::writes::rejection::{self, PROPOSE_AGAIN};
 use crate::writes::trial::TRIAL_SECONDS;
@@ -73,10 +73,14 @@ impl Obstacles {
 }
 
 impl Desk {
-    pub(super) async fn refresh_obstacles(&self, open: &BTreeSet<Digest>, book: &Book) {
+    pub(super) async fn refresh_obstacles(
+        &self,
+        open: &BTreeSet<Digest>,
+        rulebook: &ActiveRulebook,
+    ) {
         let refresh = async |id: Digest| {
-            if let Ok(Some(case)) = self.load(id, book).await {
-                let reason = self.why_stuck(&case, true, book).await;
+            if let Ok(Some(case)) = self.load(id, rulebook).await {
+                let reason = self.why_stuck(&case, true, rulebook).await;
                 lock(&self.obstacles.0).entry(id).or_default().reason = reason;
             }
         };
@@ -96,8 +100,8 @@ impl Desk {
             outcome => return outcome,
         };
 
-        let book = self.mirror.book();
-        let spaces = Vec::from_iter(case.spaces.iter().filter_map(|name| book.named(name)));
+        let rulebook = self.mirror.rulebook();
+        let spaces = Vec::from_iter(case.spaces.iter().filter_map(|name| rulebook.named(name)));
         let unreadable = Box::pin(unreadable(self, &spaces)).await;
         if let Some(advice) = unreadable.unwrap_or_default().pop_first() {
             problem.message = advice;
@@ -114,11 +118,11 @@ impl Desk {
             return Ok(None);
         }
 
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let plain = opened.ordinary_terms();
         let checked = self.entries.check_acceptance(&case.sealed, plain).await;
         let acceptance = checked.map_err(|error| {
-            let mut problem = rejection::of_error(error, &Update::default(), &book);
+            let mut problem = rejection::of_error(error, &Update::default(), &rulebook);
             if !problem.code.is_inconclusive() {
                 problem.message = format!("{}. {PROPOSE_AGAIN}", problem.message);
             }
@@ -126,7 +130,7 @@ impl Desk {
         })?;
 
         for (key, value) in &plain.changes {
-            if let Some(space) = book.space_of(key).filter(|space| !space.is_enforced())
+            if let Some(space) = rulebook.space_of(key).filter(|space| !space.is_enforced())
                 && let Some(value) = value
             {
                 check_types(space, key, value)?;
@@ -140,7 +144,7 @@ impl Desk {
         &self,
         case: &Case,
         may_see_verdicts: bool,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Option<String> {
         if !case.is_undecided() {
             return None;
@@ -158,7 +162,7 @@ impl Desk {
         }
 
         // The members cannot tell whether another write has since broken a private limit.
-        let spaces = case.spaces.iter().filter_map(|name| book.named(name));
+        let spaces = case.spaces.iter().filter_map(|name| rulebook.named(name));
         let mut private_rules = spaces.flat_map(|space| &space.private_rules);
         if private_rules.any(PrivateRule::depends_on_context)
             && let Err(problem) = self.check_acceptable(case).await
@@ -167,7 +171,7 @@ impl Desk {
             return Some(problem.message);
         }
 
-        let problem = Box::pin(self.try_case(case, book)).await?;
+        let problem = Box::pin(self.try_case(case, rulebook)).await?;
         let reason = if problem.code == Code::Changed {
             "a record does not have the version or the values that the terms require".to_owned()
         } else if problem.code == Code::Rule {
@@ -178,7 +182,7 @@ impl Desk {
         Some(format!("it would fail now, because {reason}"))
     }
 
-    async fn try_case(&self, case: &Case, book: &Book) -> Option<Problem> {
+    async fn try_case(&self, case: &Case, rulebook: &ActiveRulebook) -> Option<Problem> {
         if let Some(draft) = &case.draft {
             // A draft that is on its way can fail because of its own effect.
             if draft.stage != Stage::Waiting {
@@ -186,10 +190,10 @@ impl Desk {
             }
             let terms = proposed_terms(&draft.proposal().ok()?);
             let parties = case.sealed.missing().cloned().collect();
-            return self.try_terms(&terms, &parties, book).await.err();
+            return self.try_terms(&terms, &parties, rulebook).await.err();
         }
 
-        self.why_failing(&case.sealed, book).await
+        self.why_failing(&case.sealed, rulebook).await
     }
 
     /// Returns why an open agreement can no longer take effect. This rests partly on one member's
@@ -214,7 +218,11 @@ impl Desk {
     /// The members cannot try an acceptance, so the desk tries the stored terms as its own proposal
     /// to the other signers. That says nothing if the desk may not write the records itself, and
     /// the records can change again, so the result is only a warning.
-    async fn why_failing(&self, agreement: &Agreement, book: &Book) -> Option<Problem> {
+    async fn why_failing(
+        &self,
+        agreement: &Agreement,
+        rulebook: &ActiveRulebook,
+    ) -> Option<Problem> {
         let proposer: Who = agreement.proposer.signer.as_deref()?.parse().ok()?;
         let mut others = BTreeSet::from([proposer]);
         others.extend(agreement.parties.iter().map(|party| party.who.clone()));
@@ -229,6 +237,6 @@ impl Desk {
             return None;
         }
 
-        Some(rejection::of_outcome(&tried.result, &terms, None, book))
+        Some(rejection::of_outcome(&tried.result, &terms, None, rulebook))
     }
 }

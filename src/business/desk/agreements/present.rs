@@ -14,7 +14,7 @@ use super::case::Case;
 use crate::desk::Desk;
 use crate::mirror::row::Row;
 use crate::problem::Problem;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 pub(super) const READS_AT_ONCE: usize = 16;
 
@@ -58,7 +58,7 @@ impl Desk {
     pub(super) async fn present_records(
         &self,
         agreement: &Agreement,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<BTreeMap<Bytes, Present>, Problem> {
         let current = self.current().await?;
 
@@ -76,7 +76,7 @@ impl Desk {
         for keys in unknown.chunks(READS_AT_ONCE) {
             let mut reads = Vec::new();
             for key in keys {
-                reads.push(self.read_present(key, book));
+                reads.push(self.read_present(key, rulebook));
             }
             let found = try_join_all(reads).await?;
             records.extend(keys.iter().cloned().zip(found));
@@ -94,12 +94,16 @@ impl Desk {
         }
     }
 
-    async fn read_present(&self, key: &[u8], book: &Book) -> Result<Present, Problem> {
+    async fn read_present(
+        &self,
+        key: &[u8],
+        rulebook: &ActiveRulebook,
+    ) -> Result<Present, Problem> {
         let Some(entry) = self.read_existing(key).await? else {
             return Ok(Present::default());
         };
 
-        Ok(match book.space_of(key) {
+        Ok(match rulebook.space_of(key) {
             Some(space) => Present::of(&Row::of(entry, space)),
             None => Present {
                 height: entry.height.map_or(0, |height| height.0),

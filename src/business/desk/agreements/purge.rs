@@ -76,16 +76,16 @@ impl Desk {
             return Ok(());
         }
 
-        let book = self.mirror.book();
-        let mut case = self.case_of_draft(draft.clone(), &book)?;
-        Box::pin(self.hide_if_erased(&mut case, &book)).await?;
+        let rulebook = self.mirror.rulebook();
+        let mut case = self.case_of_draft(draft.clone(), &rulebook)?;
+        Box::pin(self.hide_if_erased(&mut case, &rulebook)).await?;
         if case.opened.is_ok() {
             return Ok(());
         }
 
         // A signed draft must keep its bytes until its result is known, which also drops its terms.
         if self.is_on_its_way(&draft).await? {
-            Box::pin(self.send_draft(draft, &[], None, &book)).await?;
+            Box::pin(self.send_draft(draft, &[], None, &rulebook)).await?;
             return Ok(());
         }
         if matches!(draft.stage, Stage::Sending { .. }) {
@@ -103,17 +103,18 @@ impl Desk {
         self.require_unsent(&draft).await?;
         draft.stage = Stage::Erased;
         self.save_draft(&draft).await?;
-        self.note_ending(&case, Ending::Erased, None, &book).await
+        self.note_ending(&case, Ending::Erased, None, &rulebook)
+            .await
     }
 
     pub(super) fn drop_terms(&self, draft: &mut Draft) -> Result<(), Problem> {
-        let book = self.mirror.book();
-        let case = self.case_of_draft(draft.clone(), &book)?;
+        let rulebook = self.mirror.rulebook();
+        let case = self.case_of_draft(draft.clone(), &rulebook)?;
 
         // The spaces must stay known, because they decide who may see the draft.
         let mut prefixes = BTreeSet::new();
         for (key, _) in &case.sealed.outline().changes {
-            let space = book.space_of(key);
+            let space = rulebook.space_of(key);
             prefixes.insert(space.map_or(key, |space| &space.prefix).clone());
         }
         let mut stub = Transaction::default();

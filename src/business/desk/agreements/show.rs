@@ -12,7 +12,7 @@ use crate::access::rights::Right;
 use crate::api::{self, AgreementState, Signer};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 enum Obstacle {
     /// The desk would not sign.
@@ -27,14 +27,14 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<api::Agreement, Problem> {
-        let book = self.mirror.book();
+        let rulebook = self.mirror.rulebook();
         let case = self.case(caller, id).await?;
         let agreement = &case.sealed;
-        let terms = self.terms(&case, &book).await?;
-        let needed = self.approvers_needed(&case, &book).await?;
-        let obstacle = Box::pin(self.obstacle(caller, &case, &book)).await;
+        let terms = self.terms(&case, &rulebook).await?;
+        let needed = self.approvers_needed(&case, &rulebook).await?;
+        let obstacle = Box::pin(self.obstacle(caller, &case, &rulebook)).await;
 
-        let mut approvals = self.approvals(&agreement.id, &book, &case.spaces)?;
+        let mut approvals = self.approvals(&agreement.id, &rulebook, &case.spaces)?;
         if case.is_undecided() {
             approvals.keep_only_for(terms.digest);
         } else {
@@ -42,7 +42,7 @@ impl Desk {
         }
         let may_decide = self.is_our_turn(&case)
             && !matches!(obstacle, Some(Obstacle::Refusal(_)))
-            && approvals.awaits(caller, &book, &case.spaces, needed);
+            && approvals.awaits(caller, &rulebook, &case.spaces, needed);
 
         // Once the desk has signed, the ledger has the people who approved.
         let name_of = |person: &str| self.files.resolve(person).unwrap_or(person.to_owned());
@@ -69,19 +69,24 @@ impl Desk {
             approved_by,
             lapsed_approvals: approvals.lapsed.iter().map(|name| name_of(name)).collect(),
             may_decide,
-            may_reject: case.is_undecided() && self.may_reject(caller, &book, &case),
+            may_reject: case.is_undecided() && self.may_reject(caller, &rulebook, &case),
             obstacle: obstacle.map(|(Obstacle::Refusal(why) | Obstacle::Warning(why))| why),
             terms: terms.shown,
         })
     }
 
-    async fn obstacle(&self, caller: &Caller, case: &Case, book: &Book) -> Option<Obstacle> {
+    async fn obstacle(
+        &self,
+        caller: &Caller,
+        case: &Case,
+        rulebook: &ActiveRulebook,
+    ) -> Option<Obstacle> {
         // A draft loses its terms when it is written.
         if case.draft.is_some() && case.state() == AgreementState::Executed {
             return None;
         }
 
-        let may_see_verdicts = may(caller, Right::SeeVerdicts, book, &case.spaces);
+        let may_see_verdicts = may(caller, Right::SeeVerdicts, rulebook, &case.spaces);
         if self.is_our_turn(case)
             && may_see_verdicts
             && let Err(problem) = self.check_acceptable(case).await
@@ -93,7 +98,7 @@ impl Desk {
         }
 
         // The trial of a draft is exactly what the desk would sign.
-        let reason = self.why_stuck(case, may_see_verdicts, book).await?;
+        let reason = self.why_stuck(case, may_see_verdicts, rulebook).await?;
         Some(match case.draft {
             Some(_) => Obstacle::Refusal(reason),
             None => Obstacle::Warning(reason),
@@ -107,7 +112,7 @@ impl Desk {
         index: usize,
     ) -> Result<Document, Problem> {
         let case = self.case(caller, id).await?;
-        let terms = self.terms(&case, &self.mirror.book()).await?;
+        let terms = self.terms(&case, &self.mirror.rulebook()).await?;
         let found = terms.documents.into_iter().nth(index);
         found.ok_or_else(|| Code::NotFound.because("the agreement has no such document"))
     }

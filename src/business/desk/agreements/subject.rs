@@ -11,7 +11,7 @@ use super::case::Case;
 use crate::api::Subject;
 use crate::inbox::amount_of;
 use crate::mirror::Mirror;
-use crate::spaces::{Book, is_keyless};
+use crate::spaces::{ActiveRulebook, is_keyless};
 
 /// Takes the place of a number that a draft's key gets only when it is signed.
 const UNASSIGNED: &str = "…";
@@ -30,7 +30,7 @@ pub(super) struct Topic {
 
 impl Topic {
     /// Chooses the only record that has an amount, or else the first one.
-    pub(super) fn of(case: &Case, own_company: &str, book: &Book) -> Self {
+    pub(super) fn of(case: &Case, own_company: &str, rulebook: &ActiveRulebook) -> Self {
         let agreement = case.opened.as_ref().unwrap_or(&case.sealed);
         let names = agreement.parties.iter().map(|party| party.who.to_string());
         let names = names.chain(agreement.proposer.signer.clone());
@@ -40,11 +40,16 @@ impl Topic {
 
         let mut changes = agreement.outline().into_owned().changes;
         if case.opened.is_err() {
-            changes.retain(|(key, _)| book.space_of(key).is_some_and(|space| !space.hides_keys));
+            changes.retain(|(key, _)| {
+                rulebook
+                    .space_of(key)
+                    .is_some_and(|space| !space.hides_keys)
+            });
         }
         let mut priced = Vec::from_iter(&changes);
         priced.retain(|(key, _)| {
-            book.space_of(key)
+            rulebook
+                .space_of(key)
                 .is_some_and(|space| space.amount.is_some())
         });
         let has_amount = priced.len() == 1 && case.opened.is_ok();
@@ -56,8 +61,8 @@ impl Topic {
         };
         topic.stated.more_records = changes.len() - 1;
 
-        let Some(space) = book.space_of(key) else {
-            topic.stated.key = Some(book.short_key(key));
+        let Some(space) = rulebook.space_of(key) else {
+            topic.stated.key = Some(rulebook.short_key(key));
             topic.is_key_private = is_private(key);
             topic.is_key_erasable = topic.is_key_private;
             return topic;
@@ -65,7 +70,7 @@ impl Topic {
         let fields = value.as_deref().and_then(Json::parse).unwrap_or_default();
         topic.stated.space = Some(space.name.clone());
         // A draft that has lost its terms names only the space.
-        let short_key = book.short_key(&future_key(space, key, &fields));
+        let short_key = rulebook.short_key(&future_key(space, key, &fields));
         topic.stated.key = (!short_key.is_empty()).then_some(short_key);
         topic.is_key_private = space.hides_keys;
         topic.is_key_erasable = space.hides_keys && space.settings.is_forgettable;
@@ -84,11 +89,11 @@ impl Topic {
         topic
     }
 
-    pub(super) fn subject(&self, mirror: &Mirror, book: &Book) -> Subject {
+    pub(super) fn subject(&self, mirror: &Mirror, rulebook: &ActiveRulebook) -> Subject {
         let mut subject = self.stated.clone();
         if let Some(key) = &self.amount_key
             && let Some(row) = mirror.last_known_row(key)
-            && let Some(space) = book.space_of(key)
+            && let Some(space) = rulebook.space_of(key)
         {
             subject.amount = amount_of(space, |name| row.fields()?.get(name));
         }
@@ -96,8 +101,8 @@ impl Topic {
     }
 
     /// Like [`Topic::subject`], but has nothing that can be erased.
-    pub(super) fn lasting_subject(&self, mirror: &Mirror, book: &Book) -> Subject {
-        let mut subject = self.subject(mirror, book);
+    pub(super) fn lasting_subject(&self, mirror: &Mirror, rulebook: &ActiveRulebook) -> Subject {
+        let mut subject = self.subject(mirror, rulebook);
         if self.is_key_erasable {
             subject.key = None;
         }
@@ -110,11 +115,11 @@ impl Topic {
 
 /// Returns the title, unless it is a draft's and could quote a value that can be erased. That of an
 /// agreement stays on the ledger anyway.
-pub(super) fn lasting_title(case: &Case, book: &Book) -> Option<String> {
+pub(super) fn lasting_title(case: &Case, rulebook: &ActiveRulebook) -> Option<String> {
     let is_erasable = |space: &Space| {
         space.settings.is_forgettable || space.fields.iter().any(|field| field.is_erasable)
     };
-    let mut spaces = case.spaces.iter().map(|name| book.named(name));
+    let mut spaces = case.spaces.iter().map(|name| rulebook.named(name));
     if case.draft.is_some() && spaces.any(|space| space.is_none_or(is_erasable)) {
         return None;
     }

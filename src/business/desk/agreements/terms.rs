@@ -25,7 +25,7 @@ use crate::api::{self, Action, AgreementDocument, Fields, Summary, Term};
 use crate::desk::Desk;
 use crate::problem::Problem;
 use crate::records::show_hidden;
-use crate::spaces::{Book, text_of};
+use crate::spaces::{ActiveRulebook, text_of};
 
 /// An agreement's terms as a person sees them.
 pub(crate) struct Terms {
@@ -42,7 +42,11 @@ struct Old {
 }
 
 impl Desk {
-    pub(crate) async fn terms(&self, case: &Case, book: &Book) -> Result<Terms, Problem> {
+    pub(crate) async fn terms(
+        &self,
+        case: &Case,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Terms, Problem> {
         let mut shown = api::Terms::default();
         let mut documents = Vec::new();
         let mut states = Vec::new();
@@ -51,7 +55,7 @@ impl Desk {
             // Once an agreement is closed, the current values are no longer the old ones.
             let mut old = Old::default();
             if case.is_undecided() {
-                let records = Box::pin(self.present_records(opened, book)).await?;
+                let records = Box::pin(self.present_records(opened, rulebook)).await?;
                 let changed = records.values().filter(|record| record.is_newer_than(case));
                 shown.records_changed = Some(changed.count());
 
@@ -69,9 +73,9 @@ impl Desk {
                 }
             }
 
-            shown.terms = self.changes_of(case, opened, &old, book).await;
+            shown.terms = self.changes_of(case, opened, &old, rulebook).await;
             shown.conditions = conditions(opened);
-            shown.summary = summary(opened, old, book);
+            shown.summary = summary(opened, old, rulebook);
 
             for Proposed {
                 keys,
@@ -85,7 +89,7 @@ impl Desk {
                 let field = path.split('.').find(|name| !name.is_empty());
                 shown.documents.push(AgreementDocument {
                     index: documents.len(),
-                    key: book.short_key(key),
+                    key: rulebook.short_key(key),
                     field: field.map(str::to_owned),
                     name: document.name().to_owned(),
                     size: document.size(),
@@ -112,7 +116,7 @@ impl Desk {
         case: &Case,
         opened: &Agreement,
         old: &Old,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Vec<Term> {
         let mut hidden = Vec::new();
         if case.draft.is_none() {
@@ -124,7 +128,7 @@ impl Desk {
         }
 
         let term = |action: Action, keys: &[&Bytes]| {
-            let space = book.space_of(keys[0]);
+            let space = rulebook.space_of(keys[0]);
             let hidden = hidden.iter().filter(|(key, _)| keys.contains(&key));
             let only = match keys {
                 [key] => old.values.get(*key),
@@ -133,7 +137,7 @@ impl Desk {
             Term {
                 action,
                 space: space.map(|space| space.name.clone()),
-                keys: keys.iter().map(|key| book.short_key(key)).collect(),
+                keys: keys.iter().map(|key| rulebook.short_key(key)).collect(),
                 old: only.and_then(|value| Json::parse(value)?.to_fields()),
                 hidden_fields: hidden.map(|(_, field)| show_hidden(field)).collect(),
                 fields: None,
@@ -151,7 +155,7 @@ impl Desk {
             };
 
             let mut put = term(Action::Put, &[key]);
-            match typed(value, book.space_of(key), false) {
+            match typed(value, rulebook.space_of(key), false) {
                 Some(fields) => put.fields = Some(fields),
                 None => put.text = Some(text_of(value)),
             }
@@ -162,8 +166,8 @@ impl Desk {
         }
 
         for set in opened.sets() {
-            for keys in by_space(set, book) {
-                let space = book.space_of(keys[0]);
+            for keys in by_space(set, rulebook) {
+                let space = rulebook.space_of(keys[0]);
                 let mut shown = term(Action::Set, &keys);
                 let fields = typed(set.fields.as_bytes(), space, true);
                 match fields.zip(typed(set.expected.as_bytes(), space, false)) {
@@ -181,14 +185,14 @@ impl Desk {
 }
 
 /// Returns the lines for an agreement in a list, which need no current values.
-pub(crate) fn outline(agreement: &Agreement, book: &Book) -> Vec<String> {
+pub(crate) fn outline(agreement: &Agreement, rulebook: &ActiveRulebook) -> Vec<String> {
     let mut keys_by_space: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (key, value) in &agreement.ordinary_terms().changes {
-        let space = book.space_of(key);
+        let space = rulebook.space_of(key);
         let verb = if value.is_some() { "" } else { "delete " };
         let name = space.map_or("other keys", |space| &space.name);
         let keys = keys_by_space.entry((name, verb)).or_default();
-        keys.push(book.short_key(key));
+        keys.push(rulebook.short_key(key));
     }
 
     let mut lines = Vec::new();
@@ -201,11 +205,11 @@ pub(crate) fn outline(agreement: &Agreement, book: &Book) -> Vec<String> {
 
     let groups = groups_with(agreement, BTreeMap::new(), BTreeMap::new());
     let of_sets = groups.into_iter().filter(|group| !group.changes.is_put);
-    lines.extend(of_sets.map(|group| line_of(&group, book)));
+    lines.extend(of_sets.map(|group| line_of(&group, rulebook)));
     lines
 }
 
-fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Summary> {
+fn summary(agreement: &Agreement, old: Old, rulebook: &ActiveRulebook) -> Vec<Summary> {
     let mut hidden = BTreeMap::new();
     for (key, fields) in old.hidden {
         let names = fields.into_iter().map(|field| field.name);
@@ -215,7 +219,7 @@ fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Summary> {
     let has_no_document = |line: &&String| !line.contains("\"secret\":");
     let groups = groups_with(agreement, old.values, hidden).into_iter();
     let shown = groups.map(|group| Summary {
-        line: line_of(&group, book),
+        line: line_of(&group, rulebook),
         present_values: group
             .present_values
             .iter()
@@ -229,7 +233,7 @@ fn summary(agreement: &Agreement, old: Old, book: &Book) -> Vec<Summary> {
 
 /// Describes `group` with the names of its documents, and without the fields that stay as they are.
 /// The terms beside it have everything.
-fn line_of(group: &Group, book: &Book) -> String {
+fn line_of(group: &Group, rulebook: &ActiveRulebook) -> String {
     if group.changes.is_put && group.changes.fields.is_empty() {
         return group.line.clone();
     }
@@ -249,7 +253,7 @@ fn line_of(group: &Group, book: &Book) -> String {
         }
     }
 
-    let names = BTreeSet::from_iter(changes.keys.iter().map(|key| book.name_for(key)));
+    let names = BTreeSet::from_iter(changes.keys.iter().map(|key| rulebook.name_for(key)));
     match Vec::from_iter(names)[..] {
         [name] if name.ends_with('s') => changes.describe(name),
         _ => changes.describe("records"),
@@ -319,10 +323,13 @@ fn typed(value: &[u8], space: Option<&Space>, may_remove: bool) -> Option<Fields
     (restored.into_sorted() == object.into_sorted()).then_some(shown)
 }
 
-fn by_space<'a>(set: &'a FieldSet, book: &Book) -> impl Iterator<Item = Vec<&'a Bytes>> + use<'a> {
+fn by_space<'a>(
+    set: &'a FieldSet,
+    rulebook: &ActiveRulebook,
+) -> impl Iterator<Item = Vec<&'a Bytes>> + use<'a> {
     let mut groups: BTreeMap<String, Vec<&Bytes>> = BTreeMap::new();
     for key in &set.keys {
-        let name = book.name_for(key).to_owned();
+        let name = rulebook.name_for(key).to_owned();
         groups.entry(name).or_default().push(key);
     }
     groups.into_values()

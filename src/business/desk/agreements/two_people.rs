@@ -17,7 +17,7 @@ use crate::config::{ALL_SPACES, Config, covers};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::review::unknown_space;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::{Shelf, Store};
 use crate::writes::plan::terms_of;
 
@@ -61,39 +61,42 @@ pub(crate) fn remembered(store: &Store, config: &Config) -> Result<Prefixes, Pro
 
 impl Listed {
     /// For the keys outside the rulebook, pass [`ALL_SPACES`].
-    fn has(&self, name: &str, book: &Book) -> bool {
+    fn has(&self, name: &str, rulebook: &ActiveRulebook) -> bool {
         if self.names.is_empty() {
             return false;
         }
         if covers(&self.names, name) || name == ALL_SPACES {
             return true;
         }
-        book.named(name)
+        rulebook
+            .named(name)
             .is_some_and(|space| self.prefixes.contains(&space.prefix[..]))
     }
 }
 
 impl Desk {
     /// Returns how many people a change in the space `name` can need.
-    pub(crate) fn approvers_max(&self, name: &str, book: &Book) -> usize {
+    pub(crate) fn approvers_max(&self, name: &str, rulebook: &ActiveRulebook) -> usize {
         let all = self.prefixes();
-        1 + usize::from(all.for_agreements.has(name, book) || all.for_all_changes.has(name, book))
+        1 + usize::from(
+            all.for_agreements.has(name, rulebook) || all.for_all_changes.has(name, rulebook),
+        )
     }
 
     /// Returns how many different people must approve an agreement or a draft.
     pub(super) async fn approvers_needed(
         &self,
         case: &Case,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<usize, Problem> {
-        let is_listed = |name: &String| self.prefixes().for_agreements.has(name, book);
+        let is_listed = |name: &String| self.prefixes().for_agreements.has(name, rulebook);
         let terms = terms_of(case.opened.as_ref().unwrap_or(&case.sealed));
         let needs_two = case.spaces.iter().any(is_listed)
             || case
                 .draft
                 .as_ref()
                 .is_some_and(|draft| draft.needs_two_people)
-            || self.needs_two_people(&terms, None, book).await?;
+            || self.needs_two_people(&terms, None, rulebook).await?;
         Ok(1 + usize::from(needs_two))
     }
 
@@ -102,10 +105,10 @@ impl Desk {
         &self,
         terms: &Update,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
-        require_known(self.config.two_people_for.keys(), book)?;
-        if self.needs_two_people(terms, Some(caller), book).await? {
+        require_known(self.config.two_people_for.keys(), rulebook)?;
+        if self.needs_two_people(terms, Some(caller), rulebook).await? {
             return Err(Code::NeedsApproval.because(
                 "two people must approve these changes, so nothing was written. Send them to \
                  /v1/proposals, with an empty list of parties if they need no partner",
@@ -120,18 +123,18 @@ impl Desk {
         &self,
         terms: &Update,
         author: Option<&Caller>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<bool, Problem> {
         let changes = terms.outline().changes;
-        let mut names = BTreeSet::from_iter(changes.iter().map(|(key, _)| book.name_for(key)));
-        names.retain(|name| self.prefixes().for_all_changes.has(name, book));
+        let mut names = BTreeSet::from_iter(changes.iter().map(|(key, _)| rulebook.name_for(key)));
+        names.retain(|name| self.prefixes().for_all_changes.has(name, rulebook));
 
         let thresholds = &self.config.two_people_for;
         for name in names {
-            if let Some(space) = book.named(name)
+            if let Some(space) = rulebook.named(name)
                 && let Some(threshold) = thresholds.get(name).or(thresholds.get(ALL_SPACES))
                 && let (Some(field), Some(limit)) = (&threshold.field, threshold.limit())
-                && author.is_none_or(|author| author.sees(book, name, field))
+                && author.is_none_or(|author| author.sees(rulebook, name, field))
                 && Box::pin(self.is_within(terms, space, field, limit)).await?
             {
                 continue;
@@ -141,11 +144,14 @@ impl Desk {
         Ok(false)
     }
 
-    pub(crate) async fn remember_two_people(&self, book: &Book) -> Result<(), Problem> {
+    pub(crate) async fn remember_two_people(
+        &self,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
         let mut all = self.prefixes().clone();
         for listed in [&mut all.for_agreements, &mut all.for_all_changes] {
             let count_before = listed.prefixes.len();
-            let spaces = listed.names.iter().filter_map(|name| book.named(name));
+            let spaces = listed.names.iter().filter_map(|name| rulebook.named(name));
             listed
                 .prefixes
                 .extend(spaces.map(|space| space.prefix.to_vec()));
@@ -168,9 +174,9 @@ impl Desk {
 /// Fails if one of the `names` is no space, because a renamed space would lose its protection.
 pub(super) fn require_known<'c>(
     names: impl Iterator<Item = &'c String>,
-    book: &Book,
+    rulebook: &ActiveRulebook,
 ) -> Result<(), Problem> {
-    let Some(name) = unknown_space(names, book) else {
+    let Some(name) = unknown_space(names, rulebook) else {
         return Ok(());
     };
     Err(Code::Unavailable.because(format!(

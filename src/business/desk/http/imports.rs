@@ -124,8 +124,8 @@ async fn cancel(call: Call) -> Answer<api::ImportProgress> {
 }
 
 fn running(call: &Call) -> Result<Arc<Progress>, Problem> {
-    let book = call.desk.mirror.book();
-    call.caller.view(Right::Replace, &book, &call.space)?;
+    let rulebook = call.desk.mirror.rulebook();
+    call.caller.view(Right::Replace, &rulebook, &call.space)?;
     let found = call
         .app
         .imports

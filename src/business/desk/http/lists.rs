@@ -187,8 +187,8 @@ async fn prepare(
     }
 
     let month: Option<Month> = parameters.optional("month")?;
-    let book = desk.mirror.book();
-    let Some(declared) = book.with_figures(space) else {
+    let rulebook = desk.mirror.rulebook();
+    let Some(declared) = rulebook.with_figures(space) else {
         if month.is_some() {
             return Err(Code::Invalid.because("only a list of records with totals takes a month"));
         }
@@ -202,7 +202,7 @@ async fn prepare(
         return Ok(selection);
     }
 
-    call.caller.view(Right::Read, &book, space)?;
+    call.caller.view(Right::Read, &rulebook, space)?;
     selection.figures = Some(desk.unknown_figures(month));
     if let Ok(now) = *current {
         match Box::pin(desk.list_figures(now, space, month)).await {

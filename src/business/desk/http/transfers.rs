@@ -58,8 +58,8 @@ pub(super) async fn receive(
     body: Body,
     bytes_max: usize,
 ) -> Result<(Bytes, Permit), Problem> {
-    let book = call.desk.book_with(&call.space).await?;
-    call.caller.view(Right::Write, &book, &call.space)?;
+    let rulebook = call.desk.rulebook_with(&call.space).await?;
+    call.caller.view(Right::Write, &rulebook, &call.space)?;
 
     // The envelope of a form would be taken for a part of the file.
     let media_type = text(&call.headers, "content-type").unwrap_or_default();

@@ -32,7 +32,7 @@ use crate::access::rights::Right;
 use crate::api::{self, ImportRow, NewReader, Removal, RowProblem, Verdict};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, short_key, text_of};
+use crate::spaces::{ActiveRulebook, short_key, text_of};
 use crate::store::random;
 use crate::writes::journal::Failure;
 
@@ -88,9 +88,11 @@ impl Desk {
         caller: &Caller,
         import: &Import,
     ) -> Result<api::ImportLayout, Problem> {
-        let book = self.mirror.book();
-        let space = caller.view(Right::Replace, &book, &import.space)?.space();
-        let preview = preview(import, space, &book)?;
+        let rulebook = self.mirror.rulebook();
+        let space = caller
+            .view(Right::Replace, &rulebook, &import.space)?
+            .space();
+        let preview = preview(import, space, &rulebook)?;
         Ok(api::ImportLayout {
             layout: json!(preview.layout()),
             examples: preview.examples(),
@@ -103,8 +105,10 @@ impl Desk {
         import: Import,
     ) -> Result<api::Import, Problem> {
         self.current().await?;
-        let book = self.mirror.book();
-        let space = caller.view(Right::Replace, &book, &import.space)?.space();
+        let rulebook = self.mirror.rulebook();
+        let space = caller
+            .view(Right::Replace, &rulebook, &import.space)?
+            .space();
 
         let Sheet {
             mut rows,
@@ -112,11 +116,11 @@ impl Desk {
             mut notes,
             skipped,
             mut problems,
-        } = read(&import, space, &book)?;
+        } = read(&import, space, &rulebook)?;
         let judge = Judge::new(
             self.client.clone(),
             self.entries.clone(),
-            book.rulebook.clone(),
+            rulebook.parsed.clone(),
             import.existing,
         );
 
@@ -137,13 +141,13 @@ impl Desk {
         // If it was deleted, or if the copy lags, the condition of its write fails.
         let progress = &import.progress;
         let mut trial =
-            Box::pin(self.try_rows(&rows, &judge, Some(space), &book, progress)).await?;
+            Box::pin(self.try_rows(&rows, &judge, Some(space), &rulebook, progress)).await?;
         if trial
             .rejections
             .iter()
             .any(|problem| problem.code != Code::Rule)
         {
-            trial = Box::pin(self.try_rows(&rows, &judge, None, &book, progress)).await?;
+            trial = Box::pin(self.try_rows(&rows, &judge, None, &rulebook, progress)).await?;
         }
 
         let Trial {
@@ -182,7 +186,7 @@ impl Desk {
         }
 
         let terms = joined(&batches);
-        match self.require_one_person(&terms, caller, &book).await {
+        match self.require_one_person(&terms, caller, &rulebook).await {
             Err(problem) if problem.code == Code::NeedsApproval => {
                 let message = "two people must approve these rows, so they must be proposed";
                 problems.push(row_problem(None, message));
@@ -196,7 +200,7 @@ impl Desk {
                 .iter()
                 .flat_map(|name| name.parse::<Who>())
                 .collect();
-            match Box::pin(self.try_terms(&terms, &parties, &book)).await {
+            match Box::pin(self.try_terms(&terms, &parties, &rulebook)).await {
                 Ok(()) => {
                     let changes = changes(&rows, &decisions, space);
                     agreement = Some(json!({"changes": changes, "parties": partners}));
@@ -221,7 +225,7 @@ impl Desk {
             let is_repeated =
                 batches.is_empty() && previewed.0[DIGEST_MIDDLE..] == digest.0[DIGEST_MIDDLE..];
             if is_written && (previewed == digest || is_repeated) {
-                self.write_batches(batches, previewed, caller, &book, progress)
+                self.write_batches(batches, previewed, caller, &rulebook, progress)
                     .await?;
             } else if self.is_signed(batch_id(previewed, caller, 0)).await? {
                 return Err(Code::OutcomeUnknown.because(
@@ -305,7 +309,7 @@ impl Desk {
         rows: &[Entry],
         judge: &Judge,
         copied: Option<&Space>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         progress: &Progress,
     ) -> Result<Trial, Problem> {
         let pending = stream::iter(rows).map(|row| self.decide_row(row, judge, copied));
@@ -337,9 +341,9 @@ impl Desk {
             if rejections.len() >= SHOWN_MAX {
                 break;
             }
-            let mut tried = Box::pin(self.check_places(batch, book)).await;
+            let mut tried = Box::pin(self.check_places(batch, rulebook)).await;
             if tried.is_ok() {
-                tried = self.try_alone(batch, book).await;
+                tried = self.try_alone(batch, rulebook).await;
             }
             match tried {
                 Ok(()) => {}
@@ -389,7 +393,7 @@ impl Desk {
         batches: Vec<Update>,
         previewed: Digest,
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         progress: &Progress,
     ) -> Result<(), Problem> {
         let mut written = 0;
@@ -406,7 +410,7 @@ impl Desk {
             advanced.map_err(stopped)?;
             self.confirm(caller).map_err(stopped)?;
             match self
-                .sign_write(batch, &caller.identity.person, id, book)
+                .sign_write(batch, &caller.identity.person, id, rulebook)
                 .await
             {
                 Ok(_) => {}
@@ -603,12 +607,16 @@ fn unreadable(error: consortium_sheets::Error) -> Problem {
     Code::Invalid.because(with_advice(&error.to_string(), &error.problem))
 }
 
-fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor<Bytes>>, Problem> {
+fn preview(
+    import: &Import,
+    space: &Space,
+    rulebook: &ActiveRulebook,
+) -> Result<Preview<Cursor<Bytes>>, Problem> {
     let options = Options {
         prefix: text_of(&space.prefix),
         key_column: "key".into(),
         is_key_column_default: true,
-        rulebook: book.rulebook.clone(),
+        rulebook: rulebook.parsed.clone(),
         workbook_mib_max: Some(WORKBOOK_MIB_MAX),
         allows_partial_rows: import.existing == Existing::Update,
         has_no_flags: true,
@@ -617,8 +625,8 @@ fn preview(import: &Import, space: &Space, book: &Book) -> Result<Preview<Cursor
     Preview::of(Cursor::new(import.file.clone()), options).map_err(unreadable)
 }
 
-fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
-    let mut reader = Reader::new(preview(import, space, book)?).map_err(unreadable)?;
+fn read(import: &Import, space: &Space, rulebook: &ActiveRulebook) -> Result<Sheet, Problem> {
+    let mut reader = Reader::new(preview(import, space, rulebook)?).map_err(unreadable)?;
     let mut notes = reader.notes().to_vec();
     let key_columns = reader.key_columns();
 
@@ -662,7 +670,7 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
 
     notes.extend(
         rows.iter()
-            .find_map(|row| foreign_key_note(row, space, book)),
+            .find_map(|row| foreign_key_note(row, space, rulebook)),
     );
     notes.extend_from_slice(&reader.skipped().notes);
     Ok(Sheet {
@@ -676,9 +684,9 @@ fn read(import: &Import, space: &Space, book: &Book) -> Result<Sheet, Problem> {
 
 /// Returns a warning if `row` seems to come from the export of another space, whose whole keys
 /// would get a second prefix.
-fn foreign_key_note(row: &Entry, space: &Space, book: &Book) -> Option<String> {
+fn foreign_key_note(row: &Entry, space: &Space, rulebook: &ActiveRulebook) -> Option<String> {
     let key = short_key(space, &row.key);
-    let other = book.space_of(key.as_bytes())?;
+    let other = rulebook.space_of(key.as_bytes())?;
     if other.name == space.name {
         return None;
     }

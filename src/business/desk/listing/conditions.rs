@@ -19,7 +19,7 @@ use crate::api::Lack;
 use crate::mirror::row::Row;
 use crate::mirror::table::{KeyRange, Table};
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, whole_key};
+use crate::spaces::{ActiveRulebook, whole_key};
 
 /// The most filters, and the most words of a search. Each takes a pass over all rows.
 const TERMS_MAX: usize = 16;
@@ -59,7 +59,7 @@ pub(super) struct Conditions<'a> {
 impl<'a> Conditions<'a> {
     pub(super) fn of(
         selection: &'a Selection,
-        book: &'a Book,
+        rulebook: &'a ActiveRulebook,
         view: &'a View<'a>,
         table: &Table,
     ) -> Result<Self, Problem> {
@@ -70,7 +70,7 @@ impl<'a> Conditions<'a> {
             )));
         }
 
-        let language = Language::new(selection, book)?;
+        let language = Language::new(selection, rulebook)?;
         let mut conditions = Self {
             range: KeyRange::default(),
             words: Term::all_in(&selection.search, &language),

@@ -15,7 +15,7 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::Selection;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// Texts are ordered by this much of their beginning, which bounds the work for a row.
 const SORTED_BYTES_MAX: usize = 1024;
@@ -29,7 +29,7 @@ pub(super) struct Language {
 }
 
 impl Language {
-    pub(super) fn new(selection: &Selection, book: &Book) -> Result<Self, Problem> {
+    pub(super) fn new(selection: &Selection, rulebook: &ActiveRulebook) -> Result<Self, Problem> {
         let tag = selection.locale.map(|locale| locale.to_string());
         let mut preferences = CollatorPreferences::default();
         if let Some(tag) = &tag {
@@ -43,7 +43,7 @@ impl Language {
         let collator = CollatorBorrowed::try_new(preferences, options)
             .map_err(|_| Code::Invalid.because("the desk cannot sort in this locale"))?;
 
-        let rulebook = book.rulebook.as_ref();
+        let rulebook = rulebook.parsed.as_ref();
         let zone = &selection.time_zone;
         Ok(Self {
             notation: Notation::new(selection.locale, zone.clone(), rulebook),

@@ -37,7 +37,7 @@ use crate::mirror::row::Row;
 use crate::mirror::section::SectionRows;
 use crate::mirror::table::Table;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, overlap};
+use crate::spaces::{ActiveRulebook, overlap};
 use crate::totals::{Lacks, Totals};
 
 pub(crate) const ROWS_DEFAULT: usize = 100;
@@ -79,14 +79,14 @@ impl Selection {
     fn view<'b>(
         &self,
         caller: &Caller,
-        book: &'b Arc<Book>,
+        rulebook: &'b Arc<ActiveRulebook>,
         name: &str,
     ) -> Result<View<'b>, Problem> {
         let Some(figures) = &self.figures else {
-            return Ok(caller.view(Right::Read, book, name)?);
+            return Ok(caller.view(Right::Read, rulebook, name)?);
         };
-        figures.require(book)?;
-        Ok(caller.view_with_figures(book, name, figures.month)?)
+        figures.require(rulebook)?;
+        Ok(caller.view_with_figures(rulebook, name, figures.month)?)
     }
 }
 
@@ -119,8 +119,8 @@ impl Desk {
         selection: &Selection,
     ) -> Result<api::Records, Problem> {
         let source = self.current_source(current, space)?;
-        let book = Arc::clone(&source.copy.book);
-        let view = &selection.view(caller, &book, space)?;
+        let rulebook = Arc::clone(&source.copy.rulebook);
+        let view = &selection.view(caller, &rulebook, space)?;
         let mut listed = select_page(source, view, selection)?;
 
         listed.gaps.retain(Gap::is_avoidable);
@@ -161,8 +161,8 @@ impl Desk {
         selection: &Selection,
     ) -> Result<api::PartialRecords, Problem> {
         let source = self.any_source(current, space);
-        let book = Arc::clone(&source.copy.book);
-        let view = &selection.view(caller, &book, space)?;
+        let rulebook = Arc::clone(&source.copy.rulebook);
+        let view = &selection.view(caller, &rulebook, space)?;
         let listed = select_page(source, view, selection)?;
 
         let groups = listed.groups.iter().take(GROUPS_MAX);
@@ -224,13 +224,13 @@ fn select_page(
 
 fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<Listed, Problem> {
     let Source { copy, gap } = source;
-    let book = Arc::clone(&copy.book);
+    let rulebook = Arc::clone(&copy.rulebook);
     let space = view.space();
     let empty = Table::default();
     let table = copy.tables.get(&space.name).unwrap_or(&empty);
     let sequence = copy.cursor_for(&space.name, 0);
 
-    let mut conditions = Conditions::of(selection, &book, view, table)?;
+    let mut conditions = Conditions::of(selection, &rulebook, view, table)?;
     if selection.is_only_open {
         let closed = copy.frozen_prefixes().iter().chain(table.closed_prefixes());
         conditions.skip(closed.filter_map(|prefix| overlap(space, prefix)));

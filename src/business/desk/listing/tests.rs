@@ -27,9 +27,9 @@ sent = "time"
 remark = "text"
 "#;
 
-fn whole(book: &Book) -> View<'_> {
+fn whole(rulebook: &ActiveRulebook) -> View<'_> {
     let grant = toml::from_str("read = ['*']").unwrap();
-    View::new(&grant, Right::Read, book, "bills").unwrap()
+    View::new(&grant, Right::Read, rulebook, "bills").unwrap()
 }
 
 fn select(filters: &str, sort: &str, offset: usize, limit: usize) -> Selection {
@@ -45,10 +45,12 @@ fn select(filters: &str, sort: &str, offset: usize, limit: usize) -> Selection {
 fn find<'a>(
     table: &Table,
     selection: &'a Selection,
-    book: &'a Book,
+    rulebook: &'a ActiveRulebook,
     view: &'a View<'a>,
 ) -> Found<'a> {
-    let conditions = Conditions::of(selection, book, view, table).ok().unwrap();
+    let conditions = Conditions::of(selection, rulebook, view, table)
+        .ok()
+        .unwrap();
     let column = match selection.sort.trim_start_matches('-') {
         "" => Column::Key,
         name => Column::named(name, view).ok().unwrap(),
@@ -58,8 +60,8 @@ fn find<'a>(
 
 #[test]
 fn a_filter_compares_only_with_a_value_of_its_fields_type() {
-    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
-    let view = &whole(&book);
+    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&rulebook);
     let cases = [
         ("status:eq:due", true),
         ("status:ne:Due", false),
@@ -79,22 +81,22 @@ fn a_filter_compares_only_with_a_value_of_its_fields_type() {
     ];
     for (filter, is_valid) in cases {
         let selection = select(filter, "", 0, 1);
-        let conditions = Conditions::of(&selection, &book, view, &Table::default());
+        let conditions = Conditions::of(&selection, &rulebook, view, &Table::default());
         assert_eq!(conditions.is_ok(), is_valid, "{filter}");
     }
 }
 
 /// Returns the rulebook with a private amount, and a table in which only bill 1 has a readable one.
-fn beside(other: Row) -> (Book, Table) {
+fn beside(other: Row) -> (ActiveRulebook, Table) {
     let text = format!("{RULEBOOK}net = {{ type = 'integer', readers = ['alice'] }}");
-    let book = Book::new(Rulebook::parse(&text).unwrap(), text.into());
+    let rulebook = ActiveRulebook::new(Rulebook::parse(&text).unwrap(), text.into());
     let fields = Json::parse(br#"{"status":"due","net":5}"#).unwrap();
 
     let mut table = Table::default();
     for row in [Row::new("bills/1".into(), Body::Fields(fields)), other] {
         table.insert(Arc::new(row), usize::MAX);
     }
-    (book, table)
+    (rulebook, table)
 }
 
 #[test]
@@ -114,8 +116,8 @@ fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
         (hiding(Hidden::Unavailable), Lack::Unavailable),
         (Row::in_breach("bills/7", paid), Lack::Breach),
     ] {
-        let (book, table) = beside(other);
-        let view = &whole(&book);
+        let (rulebook, table) = beside(other);
+        let view = &whole(&rulebook);
         for (filters, count, known_count, sum) in [
             ("", Some(2), 2, None),
             ("net:empty", None, 0, None),
@@ -123,14 +125,14 @@ fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
             ("net:gt:1 status:eq:due", Some(1), 1, Some("5")),
         ] {
             let selection = select(filters, "", 0, 9);
-            let totals = find(&table, &selection, &book, view).totals();
+            let totals = find(&table, &selection, &rulebook, view).totals();
             let shown = totals.show(view).remove("net");
             let figures = (totals.count(), totals.known_count, shown.as_deref());
             assert_eq!(figures, (count, known_count, sum), "{lack:?} {filters}");
         }
 
         let all = select("", "", 0, 9);
-        let found = find(&table, &all, &book, view);
+        let found = find(&table, &all, &rulebook, view);
         let (groups, ungrouped) = found.groups(Column::named("status", view).unwrap(), "");
         assert!(ungrouped.is_empty());
         assert_eq!(groups[0].1.show(view)["net"], "5");
@@ -146,8 +148,8 @@ fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
 
 #[test]
 fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
-    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
-    let view = &whole(&book);
+    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&rulebook);
     let mut table = Table::default();
     for (key, remark) in [("1", "b"), ("10", "A"), ("2", "B"), ("3", "a"), ("B", "c")] {
         let fields = Json::parse(format!(r#"{{"remark":"{remark}"}}"#).as_bytes());
@@ -167,7 +169,7 @@ fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
         ("", "remark", usize::MAX, 1, ""),
     ] {
         let selection = select(filters, sort, offset, limit);
-        let page = find(&table, &selection, &book, view).page(&selection);
+        let page = find(&table, &selection, &rulebook, view).page(&selection);
         let found = Vec::from_iter(page.iter().map(|row| short_key(view.space(), &row.key)));
         assert_eq!(found.join(" "), keys, "{filters} {sort}");
     }
@@ -176,8 +178,8 @@ fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
 #[test]
 fn a_further_page_examines_only_the_sections_that_have_changed() {
     const ROWS: usize = 3000;
-    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
-    let view = &whole(&book);
+    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&rulebook);
     let key = |number: usize| Bytes::from(format!("bills/{number:04}"));
     let remark = |number: usize| number * 7 % 10;
     let mut table = Table::default();
@@ -196,7 +198,7 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
     let mut known: Vec<Arc<Matches>> = Vec::new();
     let mut rows_examined = |table: &Table, sort, offset, expected: &[usize]| {
         let selection = select("status:eq:due", sort, offset, 150);
-        let found = find(table, &selection, &book, view);
+        let found = find(table, &selection, &rulebook, view);
         let keys = found
             .page(&selection)
             .into_iter()
@@ -227,22 +229,27 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
 
     // A caller from whom a field is hidden must not get the result of another's search.
     let grant = toml::from_str("read = ['*']\nhide = ['bills.status']").unwrap();
-    let narrow = &View::new(&grant, Right::Read, &book, "bills").unwrap();
+    let narrow = &View::new(&grant, Right::Read, &rulebook, "bills").unwrap();
     let search = Selection {
         search: "due".into(),
         ..select("", "", 0, 1)
     };
     assert_eq!(
-        find(&table, &search, &book, view).totals().known_count,
+        find(&table, &search, &rulebook, view).totals().known_count,
         due.len()
     );
-    assert_eq!(find(&table, &search, &book, narrow).totals().known_count, 0);
+    assert_eq!(
+        find(&table, &search, &rulebook, narrow)
+            .totals()
+            .known_count,
+        0
+    );
 }
 
 #[test]
 fn a_filter_finds_old_times_whole_days_and_other_spellings() {
-    let book = Book::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
-    let view = &whole(&book);
+    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let view = &whole(&rulebook);
     let fields = br#"{"sent":"1969-12-31T12:00:00Z","remark":"Mu\u0308ller"}"#;
     let row = Row::with_fields(Json::parse(fields).unwrap());
 
@@ -259,7 +266,7 @@ fn a_filter_finds_old_times_whole_days_and_other_spellings() {
         ("remark:starts:ller", false),
     ] {
         let selection = select(filter, "", 0, 1);
-        let conditions = Conditions::of(&selection, &book, view, &Table::default()).unwrap();
+        let conditions = Conditions::of(&selection, &rulebook, view, &Table::default()).unwrap();
         assert_eq!(
             conditions.judge(&row) == Verdict::Included,
             holds,
@@ -287,8 +294,8 @@ is_paid = "boolean"
 items = { lines = { remark = "text", scan = "document" } }
 "#;
 
-fn labelled(records: &[(&str, &str)]) -> (Book, Table) {
-    let book = Book::new(Rulebook::parse(LABELLED).unwrap(), LABELLED.into());
+fn labelled(records: &[(&str, &str)]) -> (ActiveRulebook, Table) {
+    let rulebook = ActiveRulebook::new(Rulebook::parse(LABELLED).unwrap(), LABELLED.into());
     let mut table = Table::default();
     for (key, fields) in records {
         let body = Body::Fields(Json::parse(fields.as_bytes()).unwrap());
@@ -297,12 +304,12 @@ fn labelled(records: &[(&str, &str)]) -> (Book, Table) {
             usize::MAX,
         );
     }
-    (book, table)
+    (rulebook, table)
 }
 
 #[test]
 fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
-    let (book, table) = labelled(&[
+    let (rulebook, table) = labelled(&[
         (
             "1",
             r#"{"payee":"alice","town":"\u00d6rebro","net":23040.38,"day":"2027-06-06"}"#,
@@ -317,7 +324,7 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
                 "sent":"2027-07-31T23:30:00Z","is_paid":false}"#,
         ),
     ]);
-    let view = &whole(&book);
+    let view = &whole(&rulebook);
 
     // All cases use one table, so a list that is remembered for another locale would show.
     for (locale, filters, search, sort, keys) in [
@@ -355,14 +362,14 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
             search: search.into(),
             ..select(filters, sort, 0, 9)
         };
-        let page = find(&table, &selection, &book, view).page(&selection);
+        let page = find(&table, &selection, &rulebook, view).page(&selection);
         let found = Vec::from_iter(page.iter().map(|row| short_key(view.space(), &row.key)));
         assert_eq!(found.join(" "), keys, "{locale} {filters} {search} {sort}");
     }
 
     let all = select("", "", 0, 9);
     let (groups, _) =
-        find(&table, &all, &book, view).groups(Column::named("town", view).unwrap(), "");
+        find(&table, &all, &rulebook, view).groups(Column::named("town", view).unwrap(), "");
     assert!(
         groups
             .iter()
@@ -375,13 +382,13 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
         ("-town", ["Ystad", "Örebro"]),
     ] {
         let town = Column::named("town", view).unwrap();
-        let (groups, _) = find(&table, &all, &book, view).groups(town, sort);
+        let (groups, _) = find(&table, &all, &rulebook, view).groups(town, sort);
         let values = Vec::from_iter(groups.into_iter().filter_map(|(value, _)| value));
         assert_eq!(values, towns);
     }
 }
 
-fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
+fn export(rulebook: &ActiveRulebook, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
     let rows = Vec::from_iter(table.rows(Default::default()).cloned());
     let gaps = [Gap::new(Lack::Closed, "2026 is closed".into())];
     let mut columns = workbook::columns_named(&[], view).unwrap();
@@ -390,7 +397,7 @@ fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
         !matches!(column, ListColumn::Field(field) if hidden.contains(&&*field.name))
     };
     columns.retain(is_shown);
-    let file = workbook::write(book, view, columns, &Zone::default(), &rows, &gaps).unwrap();
+    let file = workbook::write(rulebook, view, columns, &Zone::default(), &rows, &gaps).unwrap();
     let sheets = Xlsx::new(Cursor::new(file)).unwrap().worksheets();
     let cells = sheets
         .iter()
@@ -401,7 +408,7 @@ fn export(book: &Book, table: &Table, view: &View<'_>) -> Vec<Vec<Vec<Data>>> {
 #[test]
 fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
     let long = format!(r#"{{"town":"{}"}}"#, "😀".repeat(20_000));
-    let (book, mut table) = labelled(&[
+    let (rulebook, mut table) = labelled(&[
         (
             "007",
             r#"{"payee":"bob","town":"=1+1","net":18.75,"day":"2027-01-01"}"#,
@@ -422,7 +429,7 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
         table.insert(Arc::new(row), usize::MAX);
     }
 
-    let sheets = export(&book, &table, &whole(&book));
+    let sheets = export(&rulebook, &table, &whole(&rulebook));
     let [gaps, bills, items] = &sheets[..] else {
         panic!("there are {} sheets", sheets.len());
     };
@@ -456,9 +463,9 @@ fn a_workbook_keeps_text_as_text_and_never_rounds_a_number() {
 
     let grant = toml::from_str("read = ['*']\nhide = ['bills.net', 'bills.items']").unwrap();
     let narrow = export(
-        &book,
+        &rulebook,
         &table,
-        &View::new(&grant, Right::Read, &book, "bills").unwrap(),
+        &View::new(&grant, Right::Read, &rulebook, "bills").unwrap(),
     );
     assert_eq!(narrow.len(), 2);
     assert_eq!(

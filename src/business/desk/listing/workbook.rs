@@ -17,7 +17,7 @@ use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, text_of};
+use crate::spaces::{ActiveRulebook, text_of};
 use crate::totals::Lacks;
 
 impl Desk {
@@ -37,8 +37,8 @@ impl Desk {
         } else {
             self.current_source(current?, space)?
         };
-        let book = Arc::clone(&source.copy.book);
-        let view = &selection.view(caller, &book, space)?;
+        let rulebook = Arc::clone(&source.copy.rulebook);
+        let view = &selection.view(caller, &rulebook, space)?;
         let columns = columns_named(columns, view)?;
 
         selection.limit = ListWriter::ROWS_MAX;
@@ -60,7 +60,7 @@ impl Desk {
             gaps::refuse(&listed.gaps, "partial-workbook")?;
         }
         let zone = &selection.time_zone;
-        write(&book, view, columns, zone, &listed.rows, &listed.gaps)
+        write(&rulebook, view, columns, zone, &listed.rows, &listed.gaps)
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) fn columns_named<'b>(
 }
 
 pub(super) fn write<'b>(
-    book: &Book,
+    rulebook: &ActiveRulebook,
     view: &View<'b>,
     mut columns: Vec<ListColumn<'b>>,
     zone: &Zone,
@@ -104,7 +104,7 @@ pub(super) fn write<'b>(
         columns.push(ListColumn::Warning);
     }
 
-    let mut writer = ListWriter::new(book.rulebook.as_ref(), view.space(), &columns, zone)?;
+    let mut writer = ListWriter::new(rulebook.parsed.as_ref(), view.space(), &columns, zone)?;
     for row in rows {
         writer.push(&text_of(row.key()), |column| cell_in(row, column))?;
     }

@@ -11,7 +11,7 @@ use lettre::message::header::{HeaderName, HeaderValue};
 use super::schedule::Notices;
 use super::settings::MailConfig;
 use crate::api::{Ended, Ending, Inbox, InboxItem, Subject};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 use crate::store::random;
 
 /// The most items under one heading. Further ones are only counted.
@@ -21,7 +21,7 @@ const TEXT_CHARS_MAX: usize = 120;
 pub(super) struct Letter<'a> {
     pub(super) config: &'a MailConfig,
     pub(super) origin: &'a str,
-    pub(super) book: &'a Book,
+    pub(super) rulebook: &'a ActiveRulebook,
     pub(super) inbox: &'a Inbox,
     pub(super) notices: &'a Notices,
 }
@@ -105,7 +105,7 @@ impl Letter<'_> {
         let space = subject
             .space
             .as_ref()
-            .and_then(|name| self.book.named(name));
+            .and_then(|name| self.rulebook.named(name));
         let mut record = Vec::from_iter(space.map(Space::title));
         record.retain(|name| Some(name.as_str()) != title);
         record.extend(subject.key.clone());
@@ -127,7 +127,7 @@ impl Letter<'_> {
     }
 
     fn label_of(&self, company: &str) -> String {
-        let rulebook = self.book.rulebook.as_ref();
+        let rulebook = self.rulebook.parsed.as_ref();
         let label = rulebook.and_then(|rulebook| rulebook.labels().get(company));
         label.map_or(company, String::as_str).to_owned()
     }
@@ -138,15 +138,15 @@ impl Letter<'_> {
 
     /// The desk does not know where a reader is, so times are in the rulebook's zone.
     fn zone(&self) -> Zone {
-        self.book
-            .rulebook
+        self.rulebook
+            .parsed
             .as_ref()
             .map(Zone::of)
             .unwrap_or_default()
     }
 
     fn notation(&self) -> Notation {
-        Notation::new(None, self.zone(), self.book.rulebook.as_ref())
+        Notation::new(None, self.zone(), self.rulebook.parsed.as_ref())
     }
 }
 

@@ -181,7 +181,7 @@ impl Mailer<'_> {
             let letter = Letter {
                 config: self.server.config,
                 origin: self.origin,
-                book: &desk.mirror.book(),
+                rulebook: &desk.mirror.rulebook(),
                 inbox: &inbox,
                 notices: &notices,
             };

@@ -54,13 +54,15 @@ impl LocalCopy {
     /// read a book that no member serves.
     pub(crate) fn missing_books(&self) -> BTreeSet<String> {
         let mut findings = BTreeSet::new();
-        let Some(book) = &self.book.rulebook else {
+        let Some(rulebook) = &self.rulebook.parsed else {
             return findings;
         };
 
         let closed = Vec::from_iter(self.tables.values().flat_map(Table::closed_prefixes));
-        for space in book.spaces() {
-            if let Some(prefix) = closed.iter().find(|prefix| may_need(book, space, prefix))
+        for space in rulebook.spaces() {
+            if let Some(prefix) = closed
+                .iter()
+                .find(|prefix| may_need(rulebook, space, prefix))
                 && let Some(table) = self.tables.get(&space.name)
                 && table.rows(KeyRange::default()).any(|row| row.is_unchecked)
             {
@@ -177,8 +179,8 @@ async fn is_served(prefix: &Bytes, entries: &Entries) -> bool {
 }
 
 /// Returns whether a private rule of `space` may need records under the closed `prefix`.
-fn may_need(book: &Rulebook, space: &Space, prefix: &[u8]) -> bool {
-    let mut totals = book.totals();
+fn may_need(rulebook: &Rulebook, space: &Space, prefix: &[u8]) -> bool {
+    let mut totals = rulebook.totals();
     let is_added_up =
         totals.any(|total| total.is_private && prefix.starts_with(&total.total.source));
 

@@ -10,7 +10,7 @@ use super::loads::Loads;
 use super::row::Row;
 use super::steps::Step;
 use super::table::Table;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// The memory for recent changes. A caller that is further behind is served from the members.
 const RECENT_BYTES_MAX: usize = 32 << 20;
@@ -39,7 +39,7 @@ pub(crate) enum Item {
 pub(crate) struct LocalCopy {
     /// The prefixes of all closings, which do not overlap.
     pub(super) frozen: BTreeSet<Bytes>,
-    pub(crate) book: Arc<Book>,
+    pub(crate) rulebook: Arc<ActiveRulebook>,
     pub(crate) tables: BTreeMap<String, Table>,
     /// The spaces that are being listed or wait for that.
     pub(super) loads: BTreeMap<String, Loads>,
@@ -90,7 +90,7 @@ impl LocalCopy {
     pub(super) fn take_completed(&mut self) -> Vec<Item> {
         let mut items = Vec::new();
         for key in mem::take(&mut self.completed) {
-            let space = self.book.name_for(&key);
+            let space = self.rulebook.name_for(&key);
             if let Some(row) = self.tables.get(space).and_then(|table| table.get(&key)) {
                 items.push(Item::Record {
                     space: space.to_owned(),

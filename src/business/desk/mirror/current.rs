@@ -22,7 +22,7 @@ use super::Mirror;
 use super::copy::LocalCopy;
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// This outlasts a change of the leader, and stays below the timeouts of usual clients and proxies.
 const WAIT: Duration = Duration::from_secs(20);
@@ -78,7 +78,7 @@ impl Current {
         for name in spaces {
             let is_listed = copy.tables.get(*name).is_some_and(|table| table.is_loaded);
             let has_reached = is_listed && copy.cursor_for(name, 0) >= self.sequence;
-            if copy.book.named(name).is_some() && !has_reached {
+            if copy.rulebook.named(name).is_some() && !has_reached {
                 return Err(not_current(&format!("the desk is still loading '{name}'")));
             }
         }
@@ -100,21 +100,22 @@ impl Desk {
     /// Returns the rulebook for a request that goes to the members anyway. It waits for a current
     /// one only if the last known one does not `admit` the request, so that an old rulebook refuses
     /// nothing, and an ordinary write needs no further round trip.
-    pub(crate) async fn book_for(
+    pub(crate) async fn rulebook_for(
         &self,
-        admit: impl FnOnce(&Book) -> bool,
-    ) -> Result<Arc<Book>, Problem> {
-        let book = self.mirror.book();
-        if admit(&book) {
-            return Ok(book);
+        admit: impl FnOnce(&ActiveRulebook) -> bool,
+    ) -> Result<Arc<ActiveRulebook>, Problem> {
+        let rulebook = self.mirror.rulebook();
+        if admit(&rulebook) {
+            return Ok(rulebook);
         }
         self.current().await?;
-        Ok(self.mirror.book())
+        Ok(self.mirror.rulebook())
     }
 
-    /// Like [`Desk::book_for`], for a request that needs the space `name`.
-    pub(crate) async fn book_with(&self, name: &str) -> Result<Arc<Book>, Problem> {
-        self.book_for(|book| book.named(name).is_some()).await
+    /// Like [`Desk::rulebook_for`], for a request that needs the space `name`.
+    pub(crate) async fn rulebook_with(&self, name: &str) -> Result<Arc<ActiveRulebook>, Problem> {
+        self.rulebook_for(|rulebook| rulebook.named(name).is_some())
+            .await
     }
 
     async fn current_within(&self, wait: Duration) -> Result<Current, Problem> {
@@ -156,7 +157,7 @@ impl Mirror {
     /// Returns whether the copy has all rows of the space of `key`.
     pub(crate) fn covers(&self, current: Current, key: &[u8]) -> bool {
         let copy = self.read();
-        let name = copy.book.name_for(key);
+        let name = copy.rulebook.name_for(key);
         let is_whole = copy.tables.get(name).is_some_and(|table| !table.is_cut());
         is_whole && current.require(&copy, &[name]).is_ok()
     }

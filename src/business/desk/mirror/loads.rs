@@ -26,7 +26,7 @@ use super::row::Row;
 use super::table::Table;
 use super::{Mirror, retry};
 use crate::problem::Problem;
-use crate::spaces::{Book, overlap};
+use crate::spaces::{ActiveRulebook, overlap};
 
 /// How many prefixes of one space are listed at once.
 const LISTINGS_MAX: usize = 8;
@@ -51,7 +51,7 @@ struct Running {
 /// The work for one space. It has no effect once a new rulebook has dropped that space's table.
 struct Load {
     id: u64,
-    book: Arc<Book>,
+    rulebook: Arc<ActiveRulebook>,
     name: String,
     prefixes: Vec<Bytes>,
 }
@@ -75,7 +75,7 @@ impl Loads {
 impl LocalCopy {
     /// Asks for a listing of all keys under `prefix`, like [`Loads::request`].
     pub(super) fn reload(&mut self, prefix: &Bytes, sequence: Option<u64>) {
-        for space in self.book.spaces() {
+        for space in self.rulebook.spaces() {
             if let Some(narrower) = overlap(space, prefix) {
                 self.tables.entry(space.name.clone()).or_default();
                 let loads = self.loads.entry(space.name.clone()).or_default();
@@ -134,7 +134,7 @@ impl LocalCopy {
             prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
             begun.push(Load {
                 id: self.loads_count,
-                book: Arc::clone(&self.book),
+                rulebook: Arc::clone(&self.rulebook),
                 name: name.clone(),
                 prefixes,
             });
@@ -218,7 +218,10 @@ impl Mirror {
 
     async fn load(&self, load: Load, entries: &Entries) {
         let load = &load;
-        let space = load.book.named(&load.name).expect("a table has a space");
+        let space = load
+            .rulebook
+            .named(&load.name)
+            .expect("a table has a space");
         let mut listings = Vec::new();
         for prefix in &load.prefixes {
             listings.push(retry(move || self.list(load, space, prefix, entries)));
@@ -257,7 +260,7 @@ impl Mirror {
         while let Some(entry) = listing.next().await? {
             let row = Row::of(entry, space);
             let mut copy = self.write();
-            let bytes_max = self.share(&copy.book);
+            let bytes_max = self.share(&copy.rulebook);
             if !copy.store_listed(load, row, &mut outdated, bytes_max) {
                 break;
             }
@@ -281,7 +284,10 @@ mod tests {
     fn copy() -> LocalCopy {
         let text = "spaces.a.owner = 'alice'\nspaces.b.owner = 'alice'";
         let mut copy = LocalCopy::default();
-        copy.book = Arc::new(Book::new(Rulebook::parse(text).unwrap(), text.into()));
+        copy.rulebook = Arc::new(ActiveRulebook::new(
+            Rulebook::parse(text).unwrap(),
+            text.into(),
+        ));
         copy
     }
 

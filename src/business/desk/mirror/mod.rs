@@ -47,7 +47,7 @@ use self::saved::Restored;
 use self::steps::{Step, Steps};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -75,7 +75,7 @@ impl Mirror {
         let start_height = page.height;
         let mut copy = LocalCopy::default();
         copy.next_sequence = page.sequence;
-        copy.book = Arc::new(book_in(page)?);
+        copy.rulebook = Arc::new(rulebook_in(page)?);
         copy.forget_recent();
 
         Ok(Self {
@@ -99,8 +99,8 @@ impl Mirror {
         self.copy.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn book(&self) -> Arc<Book> {
-        Arc::clone(&self.read().book)
+    pub(crate) fn rulebook(&self) -> Arc<ActiveRulebook> {
+        Arc::clone(&self.read().rulebook)
     }
 
     /// Returns the copy as it is, which may be old or still loading.
@@ -110,7 +110,10 @@ impl Mirror {
 
     pub(crate) fn last_known_row(&self, key: &[u8]) -> Option<Arc<Row>> {
         let copy = self.read();
-        copy.tables.get(copy.book.name_for(key))?.get(key).cloned()
+        copy.tables
+            .get(copy.rulebook.name_for(key))?
+            .get(key)
+            .cloned()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
@@ -124,7 +127,7 @@ impl Mirror {
     /// Returns whether every space has been listed, without which the position means nothing.
     pub(crate) fn is_loaded(&self) -> bool {
         let copy = self.read();
-        let mut spaces = copy.book.spaces().iter();
+        let mut spaces = copy.rulebook.spaces().iter();
         spaces.all(|space| copy.is_loaded(&space.name))
     }
 
@@ -165,7 +168,7 @@ impl Mirror {
 
     /// Shows the `restored` rows, and asks for listings of all others.
     fn fill(&self, mut restored: Restored) {
-        for space in self.book().spaces() {
+        for space in self.rulebook().spaces() {
             let (table, prefixes) = restored.take(space);
             if table.len() > 0 {
                 tracing::info!(
@@ -195,7 +198,7 @@ impl Mirror {
     async fn follow(&self, mut steps: Steps, client: &Client, entries: &Entries) -> ! {
         loop {
             self.until(|copy| !copy.has_full_load()).await;
-            let mut step = match steps.next(&self.book()).await {
+            let mut step = match steps.next(&self.rulebook()).await {
                 Ok(step) => step,
                 Err(error) => {
                     pause_after(&error.into()).await;
@@ -206,9 +209,9 @@ impl Mirror {
             let _turn = self.turn.lock().await;
             if step.may_change_rulebook {
                 let floor = steps.next_sequence();
-                let book = retry(|| read_book(client, floor)).await;
-                if book.text != self.book().text {
-                    self.adopt(book, &mut step);
+                let rulebook = retry(|| read_rulebook(client, floor)).await;
+                if rulebook.text != self.rulebook().text {
+                    self.adopt(rulebook, &mut step);
                 }
             }
             for key in &step.erased {
@@ -218,34 +221,37 @@ impl Mirror {
         }
     }
 
-    /// Drops the tables whose spaces `book` changes, and makes `step` list the missing ones.
-    fn adopt(&self, book: Book, step: &mut Step) {
-        let bytes_max = self.share(&book);
+    /// Drops the tables whose spaces `rulebook` changes, and makes `step` list the missing ones.
+    fn adopt(&self, rulebook: ActiveRulebook, step: &mut Step) {
+        let bytes_max = self.share(&rulebook);
         let mut copy = self.write();
-        let old_book = Arc::clone(&copy.book);
+        let old_rulebook = Arc::clone(&copy.rulebook);
 
         // The rights are checked by name, which may now belong to other records.
-        let fingerprint = |book: &Book, name: &str| Some(book.fingerprint(book.named(name)?));
+        let fingerprint = |rulebook: &ActiveRulebook, name: &str| {
+            Some(rulebook.fingerprint(rulebook.named(name)?))
+        };
         copy.tables.retain(|name, table| {
-            table.fits(bytes_max) && fingerprint(&book, name) == fingerprint(&old_book, name)
+            table.fits(bytes_max)
+                && fingerprint(&rulebook, name) == fingerprint(&old_rulebook, name)
         });
         let LocalCopy { tables, loads, .. } = &mut *copy;
         loads.retain(|name, _| tables.contains_key(name));
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             if !tables.contains_key(&space.name) {
                 step.reloads.push(space.prefix.clone());
             }
         }
-        step.announce_rulebook(&book);
+        step.announce_rulebook(&rulebook);
 
         copy.forget_recent();
         copy.reloads_count += 1;
-        copy.book = Arc::new(book);
+        copy.rulebook = Arc::new(rulebook);
     }
 
     fn apply(&self, mut step: Step, steps: &Steps) {
         let mut copy = self.write();
-        let bytes_max = self.share(&copy.book);
+        let bytes_max = self.share(&copy.rulebook);
         copy.store(&step, bytes_max);
         copy.is_amid_removal = steps.is_amid_removal();
 
@@ -269,8 +275,8 @@ impl Mirror {
 
     /// Reads the record of `key` again after an erasure of its private fields.
     async fn reread(&self, entries: &Entries, key: Bytes) -> Result<(), Problem> {
-        let book = self.book();
-        let Some(space) = book.space_of(&key) else {
+        let rulebook = self.rulebook();
+        let Some(space) = rulebook.space_of(&key) else {
             return Ok(());
         };
         let mut row = Row::of(Box::pin(entries.read(&key)).await?, space);
@@ -280,34 +286,34 @@ impl Mirror {
         copy.note_change(&space.name, &key);
         if let Some(table) = copy.tables.get_mut(&space.name) {
             table.remove(&key);
-            table.insert(Arc::new(row), self.share(&book));
+            table.insert(Arc::new(row), self.share(&rulebook));
         }
         Ok(())
     }
 
-    fn share(&self, book: &Book) -> usize {
-        self.bytes_max / book.spaces().len().max(1)
+    fn share(&self, rulebook: &ActiveRulebook) -> usize {
+        self.bytes_max / rulebook.spaces().len().max(1)
     }
 }
 
 /// Returns the rulebook of a state that includes the transactions below `floor`, because nothing
 /// would announce their rulebook again.
-async fn read_book(client: &Client, floor: u64) -> Result<Book, Problem> {
+async fn read_rulebook(client: &Client, floor: u64) -> Result<ActiveRulebook, Problem> {
     let page = client.query(Query::rulebook()).await?;
     if page.sequence < floor {
         return Err(Code::Unavailable.because("the members that responded are behind the ledger"));
     }
-    book_in(page)
+    rulebook_in(page)
 }
 
-pub(crate) fn book_in(page: Page) -> Result<Book, Problem> {
+pub(crate) fn rulebook_in(page: Page) -> Result<ActiveRulebook, Problem> {
     let mut entries = page.answer.entries.into_iter();
     let Some(text) = entries.find_map(|entry| entry.version?.value) else {
-        return Ok(Book::default());
+        return Ok(ActiveRulebook::default());
     };
 
     match Rulebook::parse(&String::from_utf8_lossy(&text)) {
-        Ok(rulebook) => Ok(Book::new(rulebook, text)),
+        Ok(rulebook) => Ok(ActiveRulebook::new(rulebook, text)),
         Err(error) => Err(Code::Unavailable.because(format!(
             "this release cannot read the rulebook, so upgrade the desk: {error}"
         ))),

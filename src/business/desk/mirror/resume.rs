@@ -39,14 +39,14 @@ const CHEAP_PREFIXES: usize = 16;
 
 /// Returns the saved tables as they are before the transaction `start`, if they can be used.
 pub(super) async fn restore(desk: &Arc<Desk>, start: u64, closings: &Closings) -> Option<Restored> {
-    let book = desk.mirror.book();
-    let bytes_max = desk.mirror.share(&book);
+    let rulebook = desk.mirror.rulebook();
+    let bytes_max = desk.mirror.share(&rulebook);
 
     let shared = Arc::clone(desk);
     let read = spawn_blocking(move || {
         let file = fs::read(&shared.mirror.path).ok()?;
-        let book = shared.mirror.book();
-        Restored::decode(&file, &shared.store, &shared.chain, &book, bytes_max)
+        let rulebook = shared.mirror.rulebook();
+        Restored::decode(&file, &shared.store, &shared.chain, &rulebook, bytes_max)
     });
     let mut restored = read.await.ok()??;
 
@@ -61,7 +61,7 @@ pub(super) async fn restore(desk: &Arc<Desk>, start: u64, closings: &Closings) -
 
     let mut steps = Steps::from(&desk.entries, restored.next_sequence).ok()?;
     while steps.next_sequence() < start {
-        let step = Box::pin(steps.next(&book)).await.ok()?;
+        let step = Box::pin(steps.next(&rulebook)).await.ok()?;
         step.store_in(&mut restored.tables, bytes_max);
         restored.outdated.extend(step.reloads);
         restored.outdated.extend(step.erased);

@@ -296,8 +296,8 @@ mod tests {
             fields.amount = { type = "decimal", readers = ["bank"] }
             fields.contact = { type = "text", readers = ["bank"], erasable = true }
         "#;
-        let book = Rulebook::parse(text).expect("a valid rulebook");
-        let space = book.space_of(b"credits/9").expect("a space");
+        let rulebook = Rulebook::parse(text).expect("a valid rulebook");
+        let space = rulebook.space_of(b"credits/9").expect("a space");
         let fields = Json::parse(br#"{"amount":5,"contact":"Ada"}"#);
         let mut erased = Row::with_fields(fields.expect("JSON"));
         erased.note_erasure(space);

@@ -24,7 +24,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::copy::LocalCopy;
 use super::row::{Body, Row};
 use super::table::{KeyRange, Table};
-use crate::spaces::{Book, text_of};
+use crate::spaces::{ActiveRulebook, text_of};
 use crate::store::Store;
 
 /// The store needs a lifetime. A file that is older merely causes one slow start.
@@ -64,7 +64,7 @@ struct SavedRow {
 
 /// The complete tables at one position of the ledger. It shares their rows.
 pub(super) struct Snapshot {
-    book: Arc<Book>,
+    rulebook: Arc<ActiveRulebook>,
     next_sequence: u64,
     tables: BTreeMap<String, Vec<Arc<Row>>>,
 }
@@ -89,7 +89,7 @@ impl Snapshot {
             }
         }
         Self {
-            book: Arc::clone(&copy.book),
+            rulebook: Arc::clone(&copy.rulebook),
             next_sequence: copy.next_sequence,
             tables,
         }
@@ -101,7 +101,7 @@ impl Snapshot {
             tables: Vec::new(),
         };
         for (name, rows) in self.tables {
-            let Some(space) = self.book.named(&name) else {
+            let Some(space) = self.rulebook.named(&name) else {
                 continue;
             };
             let (rows, unsaved): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| is_final(row));
@@ -111,7 +111,7 @@ impl Snapshot {
 
             file.tables.push(SavedTable {
                 name,
-                fingerprint: self.book.fingerprint(space),
+                fingerprint: self.rulebook.fingerprint(space),
                 unsaved_keys: unsaved.iter().map(|row| row.key.to_vec()).collect(),
                 rows: rows.into_iter().map(SharedRow).collect(),
             });
@@ -121,12 +121,12 @@ impl Snapshot {
 }
 
 impl Restored {
-    /// Returns the tables in `bytes` that suit `book`. Each gets at most `bytes_max` of memory.
+    /// Returns the tables in `bytes` that suit `rulebook`. Each gets at most `bytes_max` of memory.
     pub(super) fn decode(
         bytes: &[u8],
         store: &Store,
         chain: &Digest,
-        book: &Book,
+        rulebook: &ActiveRulebook,
         bytes_max: usize,
     ) -> Option<Self> {
         let file: File = store.decode(context(chain).as_bytes(), bytes)?;
@@ -136,8 +136,8 @@ impl Restored {
             ..Self::default()
         };
         for saved in file.tables {
-            let space = book.named(&saved.name);
-            if space.is_none_or(|space| book.fingerprint(space) != saved.fingerprint) {
+            let space = rulebook.named(&saved.name);
+            if space.is_none_or(|space| rulebook.fingerprint(space) != saved.fingerprint) {
                 continue;
             }
 
@@ -242,8 +242,8 @@ mod tests {
         hide_keys = true
     "#;
 
-    fn book(text: &str) -> Book {
-        Book::new(Rulebook::parse(text).unwrap(), text.to_owned().into())
+    fn rulebook(text: &str) -> ActiveRulebook {
+        ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.to_owned().into())
     }
 
     fn store(dir: &tempfile::TempDir, seed: u8) -> Store {
@@ -258,9 +258,9 @@ mod tests {
 
     fn file_of(rows: impl IntoIterator<Item = Row>, store: &Store) -> Vec<u8> {
         let mut copy = LocalCopy::default();
-        copy.book = Arc::new(book(RULEBOOK));
+        copy.rulebook = Arc::new(rulebook(RULEBOOK));
         for row in rows {
-            let name = copy.book.name_for(&row.key).to_owned();
+            let name = copy.rulebook.name_for(&row.key).to_owned();
             let table = copy.tables.entry(name).or_default();
             table.is_loaded = true;
             table.insert(Arc::new(row), usize::MAX);
@@ -268,8 +268,8 @@ mod tests {
         Snapshot::of(&copy).encode(store, &Digest::ZERO)
     }
 
-    fn open(file: &[u8], store: &Store, rulebook: &str) -> Option<Restored> {
-        Restored::decode(file, store, &Digest::ZERO, &book(rulebook), usize::MAX)
+    fn open(file: &[u8], store: &Store, text: &str) -> Option<Restored> {
+        Restored::decode(file, store, &Digest::ZERO, &rulebook(text), usize::MAX)
     }
 
     #[test]
@@ -293,7 +293,7 @@ mod tests {
             erasable("_private/alice/claims/1"),
             Row::new("notes/5".into(), Body::Text(r#"{"a":1,"a":2}"#.into())),
         ];
-        assert_eq!(book(RULEBOOK).name_for(&rows[5].key), "claims");
+        assert_eq!(rulebook(RULEBOOK).name_for(&rows[5].key), "claims");
 
         let file = file_of(rows.clone(), store);
         let restored = open(&file, store, RULEBOOK).unwrap();
@@ -326,7 +326,9 @@ mod tests {
 
         assert!(open(&file, &store(&dir, 2), RULEBOOK).is_none());
         let successor = Digest([1; 32]);
-        assert!(Restored::decode(&file, own, &successor, &book(RULEBOOK), usize::MAX).is_none());
+        assert!(
+            Restored::decode(&file, own, &successor, &rulebook(RULEBOOK), usize::MAX).is_none()
+        );
 
         let mut flipped = file.clone();
         flipped[file.len() / 2] ^= 1;

@@ -14,7 +14,7 @@ use consortium_records::RULEBOOK;
 use super::copy::Item;
 use super::row::Row;
 use super::table::Table;
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 /// What one transaction has changed.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Steps {
     }
 
     /// Waits for the next transaction. After an error, the next call continues with it.
-    pub(crate) async fn next(&mut self, book: &Book) -> Result<Step, Error> {
+    pub(crate) async fn next(&mut self, rulebook: &ActiveRulebook) -> Result<Step, Error> {
         let sequence = self.next_sequence();
         while self.next_sequence() == sequence {
             let Some((raw, change)) = self.follower.advance().await? else {
@@ -72,13 +72,13 @@ impl Steps {
                 step.items.insert(0, Item::Agreement);
             }
             match meaning(News::Change(&raw)) {
-                Meaning::Store => step.add_opened(change, book),
+                Meaning::Store => step.add_opened(change, rulebook),
                 Meaning::EraseRecord => {
                     step.is_forget = true;
-                    step.add_opened(change, book);
+                    step.add_opened(change, rulebook);
                 }
-                Meaning::EraseFields => step.add_erasure(raw.key, book),
-                Meaning::Reload(reload) => step.add_reload(&reload, book),
+                Meaning::EraseFields => step.add_erasure(raw.key, rulebook),
+                Meaning::Reload(reload) => step.add_reload(&reload, rulebook),
                 Meaning::NewRulebook => step.may_change_rulebook = true,
                 Meaning::Agreement | Meaning::Closed | Meaning::Nothing => {}
             }
@@ -91,8 +91,8 @@ impl Steps {
 
 impl Step {
     /// Replaces the items with a reload of every space, which tells callers of a new rulebook.
-    pub(crate) fn announce_rulebook(&mut self, book: &Book) {
-        let names = book.spaces().iter().map(|space| space.name.clone());
+    pub(crate) fn announce_rulebook(&mut self, rulebook: &ActiveRulebook) {
+        let names = rulebook.spaces().iter().map(|space| space.name.clone());
         self.items = names.map(|space| Item::Reload { space }).collect();
     }
 
@@ -111,8 +111,8 @@ impl Step {
         }
     }
 
-    fn add_erasure(&mut self, key: Bytes, book: &Book) {
-        if let Some(space) = book.space_of(&key) {
+    fn add_erasure(&mut self, key: Bytes, rulebook: &ActiveRulebook) {
+        if let Some(space) = rulebook.space_of(&key) {
             let space = space.name.clone();
             self.has_erasure = true;
             self.erased.push(key.clone());
@@ -120,9 +120,9 @@ impl Step {
         }
     }
 
-    fn add_reload(&mut self, reload: &Reload, book: &Book) {
+    fn add_reload(&mut self, reload: &Reload, rulebook: &ActiveRulebook) {
         self.may_change_rulebook |= reload.may_change_rulebook;
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             // Records can have private fields that the rulebook no longer declares.
             if let Some(prefix) = reload.within(&space.prefix, true) {
                 let space = space.name.clone();
@@ -133,17 +133,17 @@ impl Step {
         }
     }
 
-    fn add_opened(&mut self, change: Option<Change>, book: &Book) {
+    fn add_opened(&mut self, change: Option<Change>, rulebook: &ActiveRulebook) {
         if let Some(Change::Reload { prefix, .. }) = change {
             // A hidden name is erased with its value, so only its space is known.
             let reload = Reload {
                 prefix,
                 ..Reload::default()
             };
-            self.add_reload(&reload, book);
+            self.add_reload(&reload, rulebook);
         } else if let Some(Change::Entry(entry)) = change {
             self.may_change_rulebook |= entry.key == RULEBOOK;
-            if let Some(space) = book.space_of(&entry.key) {
+            if let Some(space) = rulebook.space_of(&entry.key) {
                 self.has_erasure |= entry.content == Content::Forgotten;
                 self.items.push(Item::Record {
                     space: space.name.clone(),

@@ -311,7 +311,7 @@ mod tests {
     use crate::access::view::View;
     use crate::api::RecordState;
     use crate::mirror::row::Body;
-    use crate::spaces::Book;
+    use crate::spaces::ActiveRulebook;
 
     #[test]
     fn a_later_write_replaces_an_inherited_row_that_has_a_greater_height() {
@@ -359,9 +359,9 @@ mod tests {
     #[test]
     fn the_totals_of_any_range_follow_all_changes() {
         let text = "[spaces.a]\nowner = 'alice'\nfields = { n = 'integer', secret = 'integer' }";
-        let book = Book::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
         let grant = toml::from_str("read = ['*']\nhide = ['a.secret']").unwrap();
-        let view = View::new(&grant, Right::Read, &book, "a").unwrap();
+        let view = View::new(&grant, Right::Read, &rulebook, "a").unwrap();
         let key = |number: usize| Bytes::from(format!("a/{number:04}"));
 
         let check = |table: &Table, model: &BTreeMap<usize, usize>| {

@@ -65,8 +65,8 @@ impl Mirror {
         };
 
         let mut copy = self.write();
-        let book = Arc::clone(&copy.book);
-        let Some(space) = book.space_of(&old.key) else {
+        let rulebook = Arc::clone(&copy.rulebook);
+        let Some(space) = rulebook.space_of(&old.key) else {
             return false;
         };
         let Some(table) = copy.tables.get_mut(&space.name) else {
@@ -83,7 +83,7 @@ impl Mirror {
 
         let is_better = is_current && is_same_version && is_checked_now;
         if is_better {
-            table.insert(Arc::new(row), self.share(&book));
+            table.insert(Arc::new(row), self.share(&rulebook));
             copy.completed.insert(old.key.clone());
         }
         is_better

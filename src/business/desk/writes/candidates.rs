@@ -13,7 +13,7 @@ use consortium_sheets::Json;
 
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::spaces::{Book, whole_key};
+use crate::spaces::{ActiveRulebook, whole_key};
 
 /// The most clients and keys that are looked up. A record can have any number of texts with a `/`.
 const LOOKUPS_MAX: usize = 32;
@@ -38,7 +38,7 @@ impl Mentions {
     }
 
     /// Adds the companies in `record`, and the texts that could name a signer.
-    fn add_record(&mut self, record: &Json, fields: &[Field], book: &Book) {
+    fn add_record(&mut self, record: &Json, fields: &[Field], rulebook: &ActiveRulebook) {
         for (name, value) in record.fields() {
             let field = fields.iter().find(|field| field.name == **name);
             // The members would learn a private value from the lookup, or from the dry run.
@@ -49,12 +49,12 @@ impl Mentions {
             let kind = field.map(|field| &field.kind);
             if let (Json::Array(lines), Some(Kind::Lines(columns))) = (value, kind) {
                 for line in lines {
-                    self.add_record(line, columns, book);
+                    self.add_record(line, columns, rulebook);
                 }
             } else if let Some(text) = value.text()
                 && (kind == Some(&Kind::Member)
                     || !matches!(text.parse(), Ok(Who::Member(_)))
-                    || book.members().any(|member| member == text))
+                    || rulebook.members().any(|member| member == text))
             {
                 self.add(text);
             }
@@ -68,9 +68,9 @@ impl Desk {
     pub(super) async fn candidates(
         &self,
         terms: &Update,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<BTreeSet<Who>, Problem> {
-        let mentions = self.mentions(terms, book);
+        let mentions = self.mentions(terms, rulebook);
 
         let mut names = mentions.companies;
         names.retain(|company| *company != self.company);
@@ -80,7 +80,8 @@ impl Desk {
             names.splice(0..0, found);
         }
         names.extend(
-            book.members()
+            rulebook
+                .members()
                 .filter(|name| **name != self.company)
                 .cloned(),
         );
@@ -115,12 +116,12 @@ impl Desk {
         Ok(names)
     }
 
-    fn mentions(&self, terms: &Update, book: &Book) -> Mentions {
+    fn mentions(&self, terms: &Update, rulebook: &ActiveRulebook) -> Mentions {
         let mut spaces: BTreeMap<&str, &Space> = BTreeMap::new();
         let mut records = Vec::new();
         let mut keys = BTreeSet::new();
         for (key, value) in terms.outline().changes {
-            let Some(space) = book.space_of(&key) else {
+            let Some(space) = rulebook.space_of(&key) else {
                 continue;
             };
             spaces.insert(&space.name, space);
@@ -132,14 +133,14 @@ impl Desk {
                     if let Kind::Reference { space } = &field.kind
                         && let Some(named) = record.get(&field.name).and_then(Json::text)
                     {
-                        keys.extend(book.named(space).map(|space| whole_key(space, named)));
+                        keys.extend(rulebook.named(space).map(|space| whole_key(space, named)));
                     }
                 }
                 records.push((space, record));
             }
         }
         for key in &keys {
-            records.extend(book.space_of(key).zip(self.known_record(key)));
+            records.extend(rulebook.space_of(key).zip(self.known_record(key)));
         }
 
         let mut mentions = Mentions::default();
@@ -151,11 +152,11 @@ impl Desk {
             }
         }
         for (space, record) in records.iter().filter(|(space, _)| space.is_enforced()) {
-            mentions.add_record(record, &space.fields, book);
+            mentions.add_record(record, &space.fields, rulebook);
         }
 
         let mut companies = mentions.companies.clone();
-        companies.extend(book.members().cloned());
+        companies.extend(rulebook.members().cloned());
         for suffix in spaces
             .values()
             .flat_map(|space| space.rule_set.client_suffixes())

@@ -15,7 +15,7 @@ use super::rejection;
 use crate::config::ALL_SPACES;
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::spaces::{Book, is_keyless};
+use crate::spaces::{ActiveRulebook, is_keyless};
 
 /// The values that the rulebook adds to one change.
 pub(crate) struct Filled {
@@ -30,20 +30,20 @@ impl Desk {
     pub(crate) async fn filled(
         &self,
         terms: &Update,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<BTreeMap<Bytes, Filled>, Problem> {
         let mut all = BTreeMap::new();
-        if !spaces_of(terms, book).any(Space::has_derived_fields) {
+        if !spaces_of(terms, rulebook).any(Space::has_derived_fields) {
             return Ok(all);
         }
 
         let records = Box::pin(derived_records(&self.entries, terms)).await;
-        let records = records.map_err(|error| rejection::of_error(error, terms, book))?;
+        let records = records.map_err(|error| rejection::of_error(error, terms, rulebook))?;
         let given = BTreeMap::from_iter(terms.outline().changes);
         let of_sets = BTreeSet::from_iter(terms.records());
         for record in records {
             let (Some(space), Some(Some(stated))) =
-                (book.space_of(&record.key), given.get(&record.given_key))
+                (rulebook.space_of(&record.key), given.get(&record.given_key))
             else {
                 continue;
             };
@@ -74,10 +74,10 @@ impl Desk {
     pub(crate) async fn with_filled(
         &self,
         mut terms: Update,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Update, Problem> {
-        for (given_key, Filled { key, mut fields }) in self.filled(&terms, book).await? {
-            let space = book
+        for (given_key, Filled { key, mut fields }) in self.filled(&terms, rulebook).await? {
+            let space = rulebook
                 .space_of(&key)
                 .expect("a filled record must have a space");
             let is_number = |field: &Field| field.derivation == Some(Derivation::Next);
@@ -111,21 +111,21 @@ impl Desk {
     pub(crate) async fn with_filled_amounts(
         &self,
         terms: Update,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Update, Problem> {
-        if !self.fills_amounts(&terms, book) {
+        if !self.fills_amounts(&terms, rulebook) {
             return Ok(terms);
         }
-        self.with_filled(terms, book).await
+        self.with_filled(terms, rulebook).await
     }
 
     /// Returns whether [`Desk::with_filled_amounts`] can add values to `terms`.
-    pub(super) fn fills_amounts(&self, terms: &Update, book: &Book) -> bool {
+    pub(super) fn fills_amounts(&self, terms: &Update, rulebook: &ActiveRulebook) -> bool {
         let is_derived = |space: &Space| {
             let field = self.limited_field(space).and_then(|name| space.field(name));
             field.is_some_and(|field| field.derivation.is_some())
         };
-        !self.config.two_people_for.is_empty() && spaces_of(terms, book).any(is_derived)
+        !self.config.two_people_for.is_empty() && spaces_of(terms, rulebook).any(is_derived)
     }
 
     /// Returns the field of `space` for which `[two_people_for]` has a limit.
@@ -141,9 +141,9 @@ pub(crate) fn final_key<'k>(
     given: &'k Bytes,
     written: &'k [Bytes],
     named: &BTreeSet<Bytes>,
-    book: &Book,
+    rulebook: &ActiveRulebook,
 ) -> &'k Bytes {
-    if !book
+    if !rulebook
         .space_of(given)
         .is_some_and(|space| is_keyless(space, given))
     {
@@ -154,11 +154,14 @@ pub(crate) fn final_key<'k>(
     written.iter().find(is_new).unwrap_or(given)
 }
 
-fn spaces_of<'b>(terms: &'b Update, book: &'b Book) -> impl Iterator<Item = &'b Space> {
+fn spaces_of<'b>(
+    terms: &'b Update,
+    rulebook: &'b ActiveRulebook,
+) -> impl Iterator<Item = &'b Space> {
     let changed = terms.transaction.changed_keys();
     changed
         .chain(terms.records())
-        .filter_map(|key| book.space_of(key))
+        .filter_map(|key| rulebook.space_of(key))
 }
 
 /// Returns the JSON object `stated` with these further `fields`.

@@ -21,7 +21,7 @@ use crate::api::{Erased, Erasure};
 use crate::desk::Desk;
 use crate::documents::explain;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, text_of, whole_key};
+use crate::spaces::{ActiveRulebook, text_of, whole_key};
 
 const PIECES_STAY: &str = "The members may keep a document whose key is now erased. Only somebody \
     who has saved that key can read it.";
@@ -39,10 +39,10 @@ impl Desk {
         &self,
         caller: &Caller,
         space: &Space,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
-        if !caller.may(Right::Write, book, &space.name)
-            || !caller.may(Right::Approve, book, &space.name)
+        if !caller.may(Right::Write, rulebook, &space.name)
+            || !caller.may(Right::Approve, rulebook, &space.name)
         {
             let message = "only somebody who may both write and approve here can erase";
             return Err(Code::Forbidden.because(message));
@@ -77,9 +77,9 @@ impl Desk {
         request: Erasure,
     ) -> Result<Erased, Problem> {
         self.current().await?;
-        let book = self.mirror.book();
-        let space = caller.view(Right::Read, &book, space)?.space();
-        self.require_eraser(caller, space, &book)?;
+        let rulebook = self.mirror.rulebook();
+        let space = caller.view(Right::Read, &rulebook, space)?.space();
+        self.require_eraser(caller, space, &rulebook)?;
 
         let key = whole_key(space, &request.key);
         let entry = Box::pin(self.read_current(&key)).await?;
@@ -114,7 +114,9 @@ impl Desk {
         let version = entry.version.unwrap_or(0).to_be_bytes();
         let id = sha256(&[b"erasure\0", &version, &entry.stored_key]);
         let _turn = self.lock_case(&id).await;
-        let (people, approvals_missing) = self.approve_step(caller, id, &space.name, &book).await?;
+        let (people, approvals_missing) = self
+            .approve_step(caller, id, &space.name, &rulebook)
+            .await?;
         if approvals_missing > 0 {
             erased.approvals_missing = approvals_missing;
             return Ok(erased);
@@ -126,7 +128,7 @@ impl Desk {
             // Only the values say where the pieces of their documents are.
             let documents = Box::pin(erase::erasable_in(&self.entries, &key, parts.as_ref())).await;
             let written = self.entries.forget(&key).await;
-            written.map_err(|error| rejection::of_error(error, &Update::default(), &book))?;
+            written.map_err(|error| rejection::of_error(error, &Update::default(), &rulebook))?;
 
             let kept = Box::pin(erase::after_forget(
                 &self.entries,

@@ -24,7 +24,7 @@ use crate::actions::premises::Premises;
 use crate::api::{Change, Trial, Written};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 impl Desk {
     pub(crate) async fn dry_run(
@@ -32,16 +32,18 @@ impl Desk {
         caller: &Caller,
         changes: &[Change],
     ) -> Result<Trial, Problem> {
-        let book = self
-            .book_for(|book| Plan::of(changes, caller, book).is_ok())
+        let rulebook = self
+            .rulebook_for(|rulebook| Plan::of(changes, caller, rulebook).is_ok())
             .await?;
         let mut tried = Plan::default();
         let trial = async {
-            tried = self.plan(changes, caller, &book).await?;
-            Box::pin(self.check_places(&tried.terms, &book)).await?;
-            self.try_alone(&tried.terms, &book).await?;
-            let terms = self.with_filled_amounts(tried.terms.clone(), &book).await?;
-            self.require_one_person(&terms, caller, &book).await
+            tried = self.plan(changes, caller, &rulebook).await?;
+            Box::pin(self.check_places(&tried.terms, &rulebook)).await?;
+            self.try_alone(&tried.terms, &rulebook).await?;
+            let terms = self
+                .with_filled_amounts(tried.terms.clone(), &rulebook)
+                .await?;
+            self.require_one_person(&terms, caller, &rulebook).await
         };
 
         let verdicts = [
@@ -57,17 +59,17 @@ impl Desk {
         };
 
         // If the figures cannot be computed, the verdict says why.
-        let mut all = match self.filled(&tried.terms, &book).await {
+        let mut all = match self.filled(&tried.terms, &rulebook).await {
             Err(problem) if problem.code.is_inconclusive() => return Err(problem),
             all => all.unwrap_or_default(),
         };
         let mut keys = Vec::new();
         let mut filled = Vec::new();
         for (given_key, change) in tried.keys.iter().zip(changes) {
-            let view = caller.view(Right::Read, &book, &change.space)?;
+            let view = caller.view(Right::Read, &rulebook, &change.space)?;
             let is_single = change.key.iter().count() + change.keys.iter().flatten().count() <= 1;
             let found = all.remove(given_key);
-            keys.push(book.short_key(found.as_ref().map_or(given_key, |found| &found.key)));
+            keys.push(rulebook.short_key(found.as_ref().map_or(given_key, |found| &found.key)));
 
             let mut fields = found.map(|found| found.fields).unwrap_or_default();
             fields.retain(|(name, _)| is_single && view.shows(name));
@@ -92,13 +94,14 @@ impl Desk {
         changes: &[Change],
         premises: Premises,
     ) -> Result<Written, Problem> {
-        let book = self
-            .book_for(|book| Plan::of(changes, caller, book).is_ok())
+        let rulebook = self
+            .rulebook_for(|rulebook| Plan::of(changes, caller, rulebook).is_ok())
             .await?;
         let allowed = async {
-            let mut plan = self.plan(changes, caller, &book).await?;
-            plan.terms = self.with_filled_amounts(plan.terms, &book).await?;
-            self.require_one_person(&plan.terms, caller, &book).await?;
+            let mut plan = self.plan(changes, caller, &rulebook).await?;
+            plan.terms = self.with_filled_amounts(plan.terms, &rulebook).await?;
+            self.require_one_person(&plan.terms, caller, &rulebook)
+                .await?;
             premises.add_to(&mut plan.terms);
             Ok(plan)
         };
@@ -113,26 +116,26 @@ impl Desk {
         };
 
         let written = self.once(ticket, |attempt| async move {
-            let checked = Box::pin(self.check_places(&terms, &book)).await;
+            let checked = Box::pin(self.check_places(&terms, &rulebook)).await;
             self.heed(checked, attempt).await?;
 
             self.confirm(caller)?;
             let person = &caller.identity.person;
-            match self.sign_write(&terms, person, attempt.id, &book).await {
+            match self.sign_write(&terms, person, attempt.id, &rulebook).await {
                 Ok(written) => {
                     let keys = keys
                         .iter()
-                        .map(|key| final_key(key, &written.keys, &all_keys, &book));
+                        .map(|key| final_key(key, &written.keys, &all_keys, &rulebook));
                     Ok(Written {
                         height: written.height.map(|height| height.0),
-                        keys: keys.map(|key| book.short_key(key)).collect(),
+                        keys: keys.map(|key| rulebook.short_key(key)).collect(),
                     })
                 }
                 Err(mut failure) => {
-                    if self.fills_amounts(&terms, &book) {
+                    if self.fills_amounts(&terms, &rulebook) {
                         failure = failure.doubting_conflict();
                     }
-                    Err(Box::pin(self.explain(failure, &terms, &book)).await)
+                    Err(Box::pin(self.explain(failure, &terms, &rulebook)).await)
                 }
             }
         });
@@ -140,7 +143,12 @@ impl Desk {
     }
 
     /// Describes a failed write. For a broken rule, a dry run finds the record and the partners.
-    async fn explain(&self, mut failure: Failure, terms: &Update, book: &Book) -> Failure {
+    async fn explain(
+        &self,
+        mut failure: Failure,
+        terms: &Update,
+        rulebook: &ActiveRulebook,
+    ) -> Failure {
         let is_local = matches!(failure, Failure::Local(_));
         let (Failure::Verdict(problem) | Failure::Local(problem)) = &mut failure;
         if problem.code == Code::Rejected && Box::pin(self.client.seems_revoked()).await {
@@ -150,7 +158,7 @@ impl Desk {
         }
 
         if problem.code == Code::Rule
-            && let Err(detailed) = Box::pin(self.try_alone(terms, book)).await
+            && let Err(detailed) = Box::pin(self.try_alone(terms, rulebook)).await
             && (detailed.code == Code::Rule || is_local && !detailed.code.is_inconclusive())
         {
             *problem = detailed;

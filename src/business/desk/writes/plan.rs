@@ -13,7 +13,7 @@ use crate::access::rights::Right;
 use crate::access::view::View;
 use crate::api::{Action, Change};
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, is_keyless, whole_key};
+use crate::spaces::{ActiveRulebook, is_keyless, whole_key};
 
 /// Changes that the caller may make, with plain keys and whole records.
 #[derive(Default)]
@@ -29,7 +29,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn of(changes: &[Change], caller: &Caller, book: &Book) -> Result<Self, Problem> {
+    pub(crate) fn of(
+        changes: &[Change],
+        caller: &Caller,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Self, Problem> {
         if changes.is_empty() {
             return Err(Code::Invalid.because("a write needs at least one change"));
         }
@@ -40,7 +44,7 @@ impl Plan {
                 (Action::Set, _) | (Action::Put, Some(0)) => Right::Write,
                 (Action::Put | Action::Delete, _) => Right::Replace,
             };
-            let view = caller.view(right, book, &change.space)?;
+            let view = caller.view(right, rulebook, &change.space)?;
             plan.add(change, &view).map_err(|mut problem| {
                 problem.place.space = Some(change.space.clone());
                 problem.place.key = problem.place.key.or(change.key.clone());

@@ -12,7 +12,7 @@ use consortium_rulebook::Space;
 use consortium_sheets::Json;
 
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 pub(crate) const PROPOSE_AGAIN: &str = "Its proposer must withdraw it and propose it again";
 
@@ -21,7 +21,7 @@ pub(crate) fn of_outcome(
     outcome: &Outcome,
     terms: &Update,
     failed_key: Option<&[u8]>,
-    book: &Book,
+    rulebook: &ActiveRulebook,
 ) -> Problem {
     let reason = outcome.encoding.read(&outcome.value).unwrap_or_default();
     let reason = String::from_utf8_lossy(&reason);
@@ -45,7 +45,7 @@ pub(crate) fn of_outcome(
     };
 
     let space = key.or(suspects.first().copied());
-    let space = space.and_then(|key| book.space_of(key));
+    let space = space.and_then(|key| rulebook.space_of(key));
     let problem = match LedgerCode::try_from(outcome.code).ok() {
         Some(LedgerCode::Unmet) => changed_meanwhile(),
         Some(LedgerCode::StaleEpoch) => Code::Rejected.because(format!(
@@ -72,7 +72,7 @@ pub(crate) fn of_outcome(
         }
     };
     match key {
-        Some(key) => book.locate(problem, key),
+        Some(key) => rulebook.locate(problem, key),
         None => problem,
     }
 }
@@ -82,23 +82,23 @@ pub(crate) fn of_outcome(
     clippy::wildcard_enum_match_arm,
     reason = "the other errors concern no record"
 )]
-pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
+pub(crate) fn of_error(error: Error, terms: &Update, rulebook: &ActiveRulebook) -> Problem {
     match error {
         Error::Rejected { submitted, .. } => match &submitted.result {
-            Some(outcome) => of_outcome(outcome, terms, None, book),
+            Some(outcome) => of_outcome(outcome, terms, None, rulebook),
             None => Code::Rejected.because("the ledger has rejected the write"),
         },
         Error::WouldBeRejected { tried, .. } => {
             let failed = tried.failed.as_ref();
             let key = failed.and_then(|failed| failed.encoding.read(&failed.key));
-            of_outcome(&tried.result, terms, key.as_deref(), book)
+            of_outcome(&tried.result, terms, key.as_deref(), rulebook)
         }
         Error::Record {
             key,
             field,
             message,
             ..
-        } => book.locate(Code::Rule.because(message).at_field(field), &key),
+        } => rulebook.locate(Code::Rule.because(message).at_field(field), &key),
         // Whoever may write or approve in a space may also read all that its rules use.
         Error::WrongValue {
             key,
@@ -108,7 +108,7 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             ..
         } => {
             // The journal keeps the message, which no erasure would reach.
-            let is_public = book.space_of(&key).is_some_and(Space::is_enforced);
+            let is_public = rulebook.space_of(&key).is_some_and(Space::is_enforced);
             let value = if is_private || !is_public {
                 "its computed value"
             } else {
@@ -117,10 +117,12 @@ pub(crate) fn of_error(error: Error, terms: &Update, book: &Book) -> Problem {
             let mut problem = Code::Rule.because(format!("{field} must be {value}"));
             let expected = Json::parse(expected.as_str().as_bytes()).unwrap_or_default();
             problem.place.computed_value = expected.text().map(str::to_owned);
-            book.locate(problem.at_field(Some(field)), &key)
+            rulebook.locate(problem.at_field(Some(field)), &key)
         }
-        Error::Erased { key, field, .. } => book.locate(erased(&field).at_field(Some(field)), &key),
-        Error::Fields { key, .. } => book.locate(changed_meanwhile(), &key),
+        Error::Erased { key, field, .. } => {
+            rulebook.locate(erased(&field).at_field(Some(field)), &key)
+        }
+        Error::Fields { key, .. } => rulebook.locate(changed_meanwhile(), &key),
         other => other.into(),
     }
 }

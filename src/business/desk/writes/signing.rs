@@ -16,7 +16,7 @@ use super::rejection;
 use crate::api::AgreementState;
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::Book;
+use crate::spaces::ActiveRulebook;
 
 impl Desk {
     pub(crate) async fn sign_write(
@@ -24,7 +24,7 @@ impl Desk {
         terms: &Update,
         people: &str,
         id: Digest,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Written, Failure> {
         let named = signed_by(terms.clone(), people)?;
         let write = if named.sets.is_empty() {
@@ -34,7 +34,7 @@ impl Desk {
         };
 
         // The parties could decrypt a rejected write, even one that needed their approval.
-        self.send(write.tried_first(), id, terms, book).await
+        self.send(write.tried_first(), id, terms, rulebook).await
     }
 
     /// Returns the agreement's id.
@@ -43,15 +43,15 @@ impl Desk {
         proposal: &Proposal,
         people: &str,
         id: Digest,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Digest, Failure> {
         let plain = proposed_terms(proposal);
         let write = self.entries.propose(proposed_by(proposal, people)?);
-        let Some(submitted) = self.send(write, id, &plain, book).await?.submitted else {
+        let Some(submitted) = self.send(write, id, &plain, rulebook).await?.submitted else {
             // An earlier attempt has succeeded, and the members have pruned its result.
             return Err(outcome_unknown().into());
         };
-        let result = result_of(&submitted, &plain, book)?;
+        let result = result_of(&submitted, &plain, rulebook)?;
         Ok(result.parse().map_err(Problem::internal)?)
     }
 
@@ -61,16 +61,16 @@ impl Desk {
         proposal: &Proposal,
         people: &str,
         id: Digest,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Option<Digest>, Failure> {
         let plain = proposed_terms(proposal);
         let operation = encode(&Operation::Propose(proposed_by(proposal, people)?))?;
         let id = id.to_string();
         let earlier = self.entries.earlier_result(&operation, &id).await;
-        let Some(submitted) = earlier.map_err(|error| failure_of(error, &plain, book))? else {
+        let Some(submitted) = earlier.map_err(|error| failure_of(error, &plain, rulebook))? else {
             return Ok(None);
         };
-        Ok(result_of(&submitted, &plain, book)?.parse().ok())
+        Ok(result_of(&submitted, &plain, rulebook)?.parse().ok())
     }
 
     /// Hands `write` to the client, which sends it together with the others that are waiting.
@@ -79,11 +79,11 @@ impl Desk {
         write: PendingWrite,
         id: Digest,
         terms: &Update,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Written, Failure> {
         let began_at = Instant::now();
         let sent = write.with_id(id.to_string()).await;
-        let sent = sent.map_err(|error| failure_of(error, terms, book));
+        let sent = sent.map_err(|error| failure_of(error, terms, rulebook));
 
         match &sent {
             Ok(_) | Err(Failure::Verdict(_)) => self.unconfirmed.on_verdict(),
@@ -101,7 +101,7 @@ impl Desk {
         acceptance: Acceptance,
         opened: &Agreement,
         people: &str,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<AgreementState, Problem> {
         // A signature without its person would defeat an inspection, so it is not sent instead.
         if acceptance.encode(Some(people)).is_err() {
@@ -113,14 +113,18 @@ impl Desk {
 
         let terms = terms_of(opened);
         let submitted = Box::pin(acceptance.submit(Some(people))).await;
-        let submitted = submitted.map_err(|error| rejection::of_error(error, &terms, book))?;
-        state_after_acceptance(&result_of(&submitted, &terms, book)?)
+        let submitted = submitted.map_err(|error| rejection::of_error(error, &terms, rulebook))?;
+        state_after_acceptance(&result_of(&submitted, &terms, rulebook)?)
     }
 
     /// Consents to a closing, or declines it.
-    pub(crate) async fn sign_answer(&self, answer: &Operation, book: &Book) -> Result<(), Problem> {
+    pub(crate) async fn sign_answer(
+        &self,
+        answer: &Operation,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
         let submitted = self.client.submit(encode(answer)?, Wait::Durable).await?;
-        result_of(&submitted, &Update::default(), book)?;
+        result_of(&submitted, &Update::default(), rulebook)?;
         Ok(())
     }
 }
@@ -135,7 +139,7 @@ fn proposed_by(proposal: &Proposal, people: &str) -> Result<Proposal, Problem> {
     }
 }
 
-fn failure_of(error: Error, terms: &Update, book: &Book) -> Failure {
+fn failure_of(error: Error, terms: &Update, rulebook: &ActiveRulebook) -> Failure {
     if error.is_in_doubt() {
         return outcome_unknown().into();
     }
@@ -144,13 +148,17 @@ fn failure_of(error: Error, terms: &Update, book: &Book) -> Failure {
     }
 
     if matches!(error, Error::Rejected { .. }) {
-        return Failure::Verdict(rejection::of_error(error, terms, book));
+        return Failure::Verdict(rejection::of_error(error, terms, rulebook));
     }
-    rejection::of_error(error, terms, book).into()
+    rejection::of_error(error, terms, rulebook).into()
 }
 
 /// Returns the text of a successful result.
-fn result_of(submitted: &Submitted, terms: &Update, book: &Book) -> Result<String, Failure> {
+fn result_of(
+    submitted: &Submitted,
+    terms: &Update,
+    rulebook: &ActiveRulebook,
+) -> Result<String, Failure> {
     let Some(outcome) = &submitted.result else {
         return Err(Code::Unavailable
             .because("the members have not sent the result")
@@ -158,7 +166,7 @@ fn result_of(submitted: &Submitted, terms: &Update, book: &Book) -> Result<Strin
     };
     if outcome.code != 0 {
         return Err(Failure::Verdict(rejection::of_outcome(
-            outcome, terms, None, book,
+            outcome, terms, None, rulebook,
         )));
     }
 

@@ -16,7 +16,7 @@ use crate::access::caller::Caller;
 use crate::api::Change;
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
-use crate::spaces::{Book, text_of};
+use crate::spaces::{ActiveRulebook, text_of};
 
 /// The lifetime of a proposal that is only tried.
 pub(crate) const TRIAL_SECONDS: u32 = 3600;
@@ -27,23 +27,23 @@ impl Desk {
         &self,
         changes: &[Change],
         caller: &Caller,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<Plan, Problem> {
-        let mut plan = Plan::of(changes, caller, book)?;
+        let mut plan = Plan::of(changes, caller, rulebook)?;
         for (key, condition) in &plan.terms.transaction.conditions {
             let mut sets = plan.terms.sets.iter_mut();
             if let Condition::Version(number) = condition
                 && let Some(set) = sets.find(|set| set.keys.len() == 1 && set.keys.contains(key))
-                && let Some(space) = book
+                && let Some(space) = rulebook
                     .space_of(key)
                     .filter(|space| space.has_private_fields())
             {
-                Box::pin(self.name_readers(set, key, *number, space, book)).await?;
+                Box::pin(self.name_readers(set, key, *number, space, rulebook)).await?;
             }
         }
 
         for set in mem::take(&mut plan.terms.sets) {
-            Box::pin(self.add_set(&mut plan.terms, set, book)).await?;
+            Box::pin(self.add_set(&mut plan.terms, set, rulebook)).await?;
         }
 
         // The counts come from the request, so no retry or draft can undo a later erasure.
@@ -57,10 +57,15 @@ impl Desk {
 
     /// Adds `set` to `terms`, as a put if it removes an undeclared field. The ledger's set would
     /// store the null, and the client removes such a field only in a space with private fields.
-    async fn add_set(&self, terms: &mut Update, set: FieldSet, book: &Book) -> Result<(), Problem> {
+    async fn add_set(
+        &self,
+        terms: &mut Update,
+        set: FieldSet,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
         let given = Json::parse(set.fields.as_bytes()).unwrap_or_default();
         let first = set.keys.first().cloned().unwrap_or_default();
-        let space = book.space_of(&first).filter(|space| {
+        let space = rulebook.space_of(&first).filter(|space| {
             let has_removal = given.unknown_field(&space.fields, false).is_some();
             has_removal && !space.fields.is_empty() && !space.has_private_fields()
         });
@@ -75,11 +80,11 @@ impl Desk {
             Some((_, Condition::Version(number))) if set.keys.len() == 1 => *number,
             Some(_) | None => {
                 let message = "a set that removes a field needs one key with its version";
-                return Err(book.locate(Code::Invalid.because(message), &first));
+                return Err(rulebook.locate(Code::Invalid.because(message), &first));
             }
         };
 
-        let changed = || book.locate(rejection::changed_meanwhile(), &first);
+        let changed = || rulebook.locate(rejection::changed_meanwhile(), &first);
         let entry = self.version(&first, number).await?.ok_or_else(changed)?;
         let merged = set.apply(entry.value()?.map(|old| &old[..])).ok();
         let Some(Json::Object(mut fields)) = merged.and_then(|value| Json::parse(&value)) else {
@@ -89,7 +94,7 @@ impl Desk {
         fields.retain(|(name, value)| *value != Json::Null || space.field(name).is_some());
         let value = Json::Object(fields).to_string();
         check_types(space, &first, value.as_bytes())
-            .map_err(|problem| book.locate(problem, &first))?;
+            .map_err(|problem| rulebook.locate(problem, &first))?;
         terms.transaction.changes.push((first, Some(value.into())));
         Ok(())
     }
@@ -102,10 +107,10 @@ impl Desk {
         key: &[u8],
         number: u64,
         space: &Space,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
         let Some(entry) = self.version(key, number).await? else {
-            return Err(book.locate(rejection::changed_meanwhile(), key));
+            return Err(rulebook.locate(rejection::changed_meanwhile(), key));
         };
         let old = entry.value()?.and_then(|value| Json::parse(value));
 
@@ -125,13 +130,13 @@ impl Desk {
         &self,
         terms: &Update,
         parties: &BTreeSet<Who>,
-        book: &Book,
+        rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
         // The client checks private rules before the members see the conditions, and would blame a
         // rule that the new record breaks only together with the existing one's totals.
         for (key, condition) in &terms.transaction.conditions {
             if *condition == Condition::Version(0) && self.mirror.last_known_row(key).is_some() {
-                return Err(book.locate(rejection::changed_meanwhile(), key));
+                return Err(rulebook.locate(rejection::changed_meanwhile(), key));
             }
         }
 
@@ -145,7 +150,7 @@ impl Desk {
             ))
         })?;
         let tried = Box::pin(self.entries.dry_run(operation.clone())).await;
-        let tried = tried.map_err(|error| rejection::of_error(error, terms, book))?;
+        let tried = tried.map_err(|error| rejection::of_error(error, terms, rulebook))?;
         if tried.result.code == 0 {
             return Ok(());
         }
@@ -153,9 +158,9 @@ impl Desk {
         let named = tried.failed.as_ref();
         let named = named.and_then(|failed| failed.encoding.read(&failed.key));
         let key = named.or_else(|| Some(failed_key_of(&operation, &tried)?.to_vec()));
-        let mut problem = rejection::of_outcome(&tried.result, terms, key.as_deref(), book);
+        let mut problem = rejection::of_outcome(&tried.result, terms, key.as_deref(), rulebook);
         if problem.code == Code::Rule
-            && let Some((key, name)) = self.leftover_field(terms, book)
+            && let Some((key, name)) = self.leftover_field(terms, rulebook)
         {
             problem.message = format!(
                 "{}. {} still has the field '{name}', which the rulebook no longer declares, so \
@@ -168,11 +173,15 @@ impl Desk {
     }
 
     /// Returns a record in which a set of `terms` would leave an undeclared field, and that field.
-    fn leftover_field<'t>(&self, terms: &'t Update, book: &Book) -> Option<(&'t [u8], String)> {
+    fn leftover_field<'t>(
+        &self,
+        terms: &'t Update,
+        rulebook: &ActiveRulebook,
+    ) -> Option<(&'t [u8], String)> {
         for set in &terms.sets {
             let given = Json::parse(set.fields.as_bytes())?;
             for key in &set.keys {
-                if let Some(space) = book.space_of(key)
+                if let Some(space) = rulebook.space_of(key)
                     && let Some(row) = self.mirror.last_known_row(key)
                     && let Some(old) = row.fields()
                 {
@@ -188,17 +197,21 @@ impl Desk {
     }
 
     /// Like [`Desk::try_terms`] for our signature alone, but names the partners that would help.
-    pub(crate) async fn try_alone(&self, terms: &Update, book: &Book) -> Result<(), Problem> {
-        let mut problem = match self.try_terms(terms, &BTreeSet::new(), book).await {
+    pub(crate) async fn try_alone(
+        &self,
+        terms: &Update,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
+        let mut problem = match self.try_terms(terms, &BTreeSet::new(), rulebook).await {
             Err(problem) if problem.code == Code::Rule => problem,
             outcome => return outcome,
         };
 
-        let mut partners = Box::pin(self.candidates(terms, book)).await?;
+        let mut partners = Box::pin(self.candidates(terms, rulebook)).await?;
         if partners.is_empty() {
             return Err(problem);
         }
-        match self.try_terms(terms, &partners, book).await {
+        match self.try_terms(terms, &partners, rulebook).await {
             Ok(()) => {}
             // This rule is broken whoever signs, so it is the one to correct first.
             Err(other) if other.code == Code::Rule || other.code.is_inconclusive() => {
@@ -219,7 +232,7 @@ impl Desk {
         candidates.sort_by_key(|who| matches!(who, Who::Member(_)));
         for candidate in candidates {
             partners.remove(&candidate);
-            if partners.is_empty() || self.try_terms(terms, &partners, book).await.is_err() {
+            if partners.is_empty() || self.try_terms(terms, &partners, rulebook).await.is_err() {
                 partners.insert(candidate);
             }
         }

@@ -75,8 +75,11 @@ impl Outcome {
 impl Companions {
     pub async fn of(ledger: &Ledger, prefix: &[u8]) -> Result<Self, AccessError> {
         let mut found = Self::default();
-        let book = rulebook(ledger).await?;
-        let Some(space) = book.as_ref().and_then(|book| book.space_of(prefix)) else {
+        let rulebook = rulebook(ledger).await?;
+        let Some(space) = rulebook
+            .as_ref()
+            .and_then(|rulebook| rulebook.space_of(prefix))
+        else {
             return Ok(found);
         };
 
@@ -208,12 +211,12 @@ fn contents_of(space: &FieldSpace) -> Contents {
 }
 
 /// If `prefix` is a companion, returns what it holds and the prefix of its records.
-pub(crate) fn records_of(book: Option<&Rulebook>, prefix: &[u8]) -> Option<(Contents, Bytes)> {
+pub(crate) fn records_of(rulebook: Option<&Rulebook>, prefix: &[u8]) -> Option<(Contents, Bytes)> {
     if let Some((space, records)) = FieldSpace::of(prefix) {
         return Some((contents_of(&space), Bytes::copy_from_slice(records)));
     }
 
-    let space = book?.space_with_documents_at(prefix)?;
+    let space = rulebook?.space_with_documents_at(prefix)?;
     let name = &prefix[space.documents_prefix()?.len()..];
     Some((Contents::Pieces, [&space.prefix[..], name].concat().into()))
 }
@@ -260,11 +263,11 @@ pub(crate) async fn open_records(
         return Ok(None);
     }
 
-    let book = rulebook(ledger).await?;
-    let space = book
+    let rulebook = rulebook(ledger).await?;
+    let space = rulebook
         .as_ref()
-        .and_then(|book| book.space_with_documents_at(prefix));
-    let (Some(space), Some((_, records))) = (space, records_of(book.as_deref(), prefix)) else {
+        .and_then(|rulebook| rulebook.space_with_documents_at(prefix));
+    let (Some(space), Some((_, records))) = (space, records_of(rulebook.as_deref(), prefix)) else {
         return Ok(None);
     };
 

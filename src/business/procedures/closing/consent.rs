@@ -35,8 +35,11 @@ impl<S: Signers> Close<'_, S> {
             return Ok(false);
         }
 
-        let book = reader::rulebook(self.ledger).await?;
-        Ok(book.is_some_and(|book| book.space_of(&self.state.options.prefix).is_some()))
+        let rulebook = reader::rulebook(self.ledger).await?;
+        Ok(
+            rulebook
+                .is_some_and(|rulebook| rulebook.space_of(&self.state.options.prefix).is_some()),
+        )
     }
 
     /// Returns the operation that an owner signs, or on which the members vote.

@@ -212,13 +212,13 @@ impl<'a, S: Signers> Close<'a, S> {
         }
 
         // An owner's credential may not cover the rulebook. The members check before they copy.
-        let book = match rulebook(self.ledger).await {
+        let rulebook = match rulebook(self.ledger).await {
             Err(_) if self.state.options.members.is_empty() => None,
-            book => book?,
+            rulebook => rulebook?,
         };
         let prefix = &self.state.options.prefix;
-        let mut found = unfinished(self.ledger, book.as_deref(), prefix).await;
-        if matches!(found, Ok(None)) && can_be_in_breach(book.as_deref(), prefix) {
+        let mut found = unfinished(self.ledger, rulebook.as_deref(), prefix).await;
+        if matches!(found, Ok(None)) && can_be_in_breach(rulebook.as_deref(), prefix) {
             found = Box::pin(in_breach_for(self.ledger, self.readers()?, prefix)).await;
         }
 

@@ -46,12 +46,12 @@ pub(super) async fn request(
 }
 
 pub(crate) async fn rulebook(ledger: &Ledger) -> Result<Option<Arc<Rulebook>>, AccessError> {
-    let book = ledger
+    let rulebook = ledger
         .records_asks()
         .entries(ledger.trust()?)
         .rulebook()
         .await;
-    book.map_err(|error| AccessError::Rulebook(Box::new(error)))
+    rulebook.map_err(|error| AccessError::Rulebook(Box::new(error)))
 }
 
 /// Returns whether `prefix` ends within a name that `space` hides. No stored key begins with it.

@@ -26,10 +26,10 @@ pub struct Unfinished {
 /// first, and do not know the condition of a rulebook from before format 7.
 pub async fn unfinished(
     ledger: &Ledger,
-    book: Option<&Rulebook>,
+    rulebook: Option<&Rulebook>,
     prefix: &Bytes,
 ) -> Result<Option<Unfinished>, AccessError> {
-    let space = book.and_then(|book| book.space_of(prefix));
+    let space = rulebook.and_then(|rulebook| rulebook.space_of(prefix));
     let Some(finished) = space.and_then(|space| space.finished.as_ref()) else {
         return Ok(None);
     };
@@ -59,8 +59,8 @@ pub async fn unfinished(
 }
 
 /// Returns whether the records under `prefix` have rules that only their readers can check.
-pub fn can_be_in_breach(book: Option<&Rulebook>, prefix: &[u8]) -> bool {
-    let space = book.and_then(|book| book.space_of(prefix));
+pub fn can_be_in_breach(rulebook: Option<&Rulebook>, prefix: &[u8]) -> bool {
+    let space = rulebook.and_then(|rulebook| rulebook.space_of(prefix));
     space.is_some_and(Space::has_private_fields)
 }
 

@@ -60,8 +60,8 @@ pub async fn check(
     } else {
         None
     };
-    let book = rulebook_for(entries, agreement, &documents).await?;
-    refuse_lookalikes(agreement, book.as_deref(), store.is_some())?;
+    let rulebook = rulebook_for(entries, agreement, &documents).await?;
+    refuse_lookalikes(agreement, rulebook.as_deref(), store.is_some())?;
     if store.is_some() && documents.is_empty() {
         report(Event::NoDocument);
     }
@@ -84,7 +84,7 @@ pub async fn check(
             continue;
         }
 
-        let mut outcome = check_place(proposed, book.as_deref());
+        let mut outcome = check_place(proposed, rulebook.as_deref());
         if outcome.is_ok() && !is_known {
             outcome = store::download_from_members(entries, document, save, &mut report).await;
         }
@@ -173,14 +173,14 @@ async fn rulebook_for(
     let is_needed = documents.iter().any(|each| each.document.at().is_some());
     match entries.rulebook().await {
         Err(_) if !is_needed => Ok(None),
-        book => Ok(book?),
+        rulebook => Ok(rulebook?),
     }
 }
 
 /// Fails if a value that only looks like a document would pass as one that was checked.
 fn refuse_lookalikes(
     agreement: &Agreement,
-    book: Option<&Rulebook>,
+    rulebook: Option<&Rulebook>,
     has_store: bool,
 ) -> Result<(), Error> {
     for (keys, value) in writes(agreement) {
@@ -189,7 +189,7 @@ fn refuse_lookalikes(
             return Err(Error::Lookalike);
         }
 
-        let mut spaces = Vec::from_iter(keys.iter().filter_map(|key| book?.space_of(key)));
+        let mut spaces = Vec::from_iter(keys.iter().filter_map(|key| rulebook?.space_of(key)));
         spaces.dedup_by_key(|space| &space.prefix);
         if spaces
             .iter()
@@ -203,10 +203,10 @@ fn refuse_lookalikes(
 
 /// Fails unless the pieces lie in the companion of the records' space. Elsewhere, the proposer
 /// might be able to erase them.
-pub fn check_place(proposed: &Proposed, book: Option<&Rulebook>) -> Result<(), Error> {
+pub fn check_place(proposed: &Proposed, rulebook: Option<&Rulebook>) -> Result<(), Error> {
     let at = proposed.document.at().unwrap_or_default();
     for key in &proposed.keys {
-        let space = book.and_then(|book| book.space_of(key));
+        let space = rulebook.and_then(|rulebook| rulebook.space_of(key));
         let prefix = space.and_then(Space::documents_prefix);
         if !prefix.is_some_and(|prefix| at.starts_with(&prefix)) {
             return Err(Error::Misplaced { at: at.to_owned() });

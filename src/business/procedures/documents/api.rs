@@ -32,8 +32,11 @@ pub async fn upload(
     file: impl AsyncRead + Unpin,
 ) -> Result<Value, Error> {
     let key = key.as_ref();
-    let book = entries.rulebook().await.map_err(failed)?;
-    let Some(space) = book.as_ref().and_then(|book| book.space_of(key)) else {
+    let rulebook = entries.rulebook().await.map_err(failed)?;
+    let Some(space) = rulebook
+        .as_ref()
+        .and_then(|rulebook| rulebook.space_of(key))
+    else {
         let space = key.escape_ascii().to_string();
         return Err(failed(documents::Error::NoCompanion { space }));
     };

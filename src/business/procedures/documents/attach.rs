@@ -58,14 +58,14 @@ impl<'a> Attachments<'a> {
         store: Option<&'a str>,
         terms: &Update,
     ) -> Result<Self, Error> {
-        let book = entries.rulebook().await?;
+        let rulebook = entries.rulebook().await?;
         let mut planned: Vec<Planned<'a>> = Vec::new();
         for attachment in attachments {
             let field = &attachment.field;
             if planned.iter().any(|other| other.attachment.field == *field) {
                 return Err(cannot_attach(field, "it was given two files"));
             }
-            let (space, keys) = records_with(book.as_deref(), terms, field)?;
+            let (space, keys) = records_with(rulebook.as_deref(), terms, field)?;
 
             // The file is read twice, which a pipe does not allow.
             let path = &attachment.file;
@@ -246,7 +246,7 @@ impl Planned<'_> {
 
 /// Returns the records in `terms` that have a document `field`, and their space.
 fn records_with<'a>(
-    book: Option<&'a Rulebook>,
+    rulebook: Option<&'a Rulebook>,
     terms: &'a Update,
     field: &str,
 ) -> Result<(&'a Space, Vec<&'a Bytes>), Error> {
@@ -256,7 +256,7 @@ fn records_with<'a>(
     let mut found: Option<&Space> = None;
     let mut keys = Vec::new();
     for key in puts.chain(terms.records()) {
-        let space = book.and_then(|book| book.space_of(key));
+        let space = rulebook.and_then(|rulebook| rulebook.space_of(key));
         let Some(space) = space.filter(|space| fields::declared(space, field).is_some()) else {
             continue;
         };

@@ -150,13 +150,15 @@ impl Erasable {
         key: &[u8],
         parts: Option<&ErasableParts>,
     ) -> Result<(), entries::Error> {
-        let book = match entries.rulebook().await {
+        let rulebook = match entries.rulebook().await {
             // Such a client cannot know of documents, and should not be warned at each erasure.
             Err(entries::Error::NeedsGenesis) => None,
             Err(entries::Error::Read(error)) if error.is_beyond_scopes() => None,
-            book => book?,
+            rulebook => rulebook?,
         };
-        let space = book.as_ref().and_then(|book| book.space_of(key));
+        let space = rulebook
+            .as_ref()
+            .and_then(|rulebook| rulebook.space_of(key));
         let Some(space) = space else {
             return Ok(());
         };

@@ -254,8 +254,10 @@ async fn is_private(entries: &Entries, entry: &Entry, path: &str) -> Result<bool
     let Some((time_us, height)) = entry.time_us.zip(entry.height) else {
         return Ok(false);
     };
-    let book = entries.rulebook_at(time_us, height).await?;
-    let space = book.as_ref().and_then(|book| book.space_of(&entry.key));
+    let rulebook = entries.rulebook_at(time_us, height).await?;
+    let space = rulebook
+        .as_ref()
+        .and_then(|rulebook| rulebook.space_of(&entry.key));
     let field = space.and_then(|space| fields::declared(space, path));
     Ok(field.is_some_and(|field| field.is_private()))
 }

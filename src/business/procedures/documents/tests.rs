@@ -154,7 +154,7 @@ fn pieces_lie_under_what_the_keys_of_their_records_have_in_common() {
     let text = "[spaces.packs]\nowner = ['bob', 'alice']\nfields = { log = 'document' }\n\
                 [spaces.deals]\nowner = 'bob'\nreaders = []\nhide_keys = true\n\
                 fields = { items = { lines = { log = 'document' } } }\n";
-    let book = Rulebook::parse(text).unwrap();
+    let rulebook = Rulebook::parse(text).unwrap();
 
     for (keys, prefix) in [
         (&["packs/B1/7"][..], "alice/_documents/packs/B1/7/"),
@@ -166,7 +166,7 @@ fn pieces_lie_under_what_the_keys_of_their_records_have_in_common() {
         (&["packs/a\0b"], "alice/_documents/packs/a/"),
         (&["_private/bob/deals/merger"], "bob/_documents/deals/"),
     ] {
-        let space = book.space_of(keys[0].as_bytes()).unwrap();
+        let space = rulebook.space_of(keys[0].as_bytes()).unwrap();
         let destination = Destination::of(space, keys).unwrap();
         let placeholder = destination.placeholder(&document(false));
         let expected = format!("{prefix}{}/", "0".repeat(32));

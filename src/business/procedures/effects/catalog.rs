@@ -121,22 +121,22 @@ impl Catalog {
     async fn read_rulebook(&mut self, scan: &Scan<'_>) -> Result<(), Reason> {
         // If the text is from a later release, every space counts as removed, which is the worse
         // case.
-        let Some(book) = rulebook(scan).await? else {
+        let Some(rulebook) = rulebook(scan).await? else {
             return Ok(());
         };
 
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             // A confidential space needs no protection, because its prefix rules out plain text.
             let is_protected = space.readers.is_none()
                 && (space.settings.is_forgettable || space.has_private_fields());
             self.declared.insert(space.prefix.clone(), is_protected);
         }
-        if !self.has_protections || book.edition() == Edition::First {
+        if !self.has_protections || rulebook.edition() == Edition::First {
             return Ok(());
         }
 
-        for space in book.spaces() {
-            let is_own = book.is_own(space);
+        for space in rulebook.spaces() {
+            let is_own = rulebook.is_own(space);
             self.lasting.insert(space.prefix.clone(), is_own);
             if let Some(prefix) = space.documents_prefix() {
                 self.lasting.insert(prefix.into(), is_own);

@@ -49,11 +49,11 @@ pub(super) async fn rules(
     }
 
     // The ledger does not have the rules and totals that only readers can work out.
-    let Some(book) = rulebook(scan).await? else {
+    let Some(rulebook) = rulebook(scan).await? else {
         return Ok(());
     };
-    for space in book.spaces() {
-        let inputs = private_inputs(&book, space);
+    for space in rulebook.spaces() {
+        let inputs = private_inputs(&rulebook, space);
         if !removed.contains(&space.prefix) && inputs.iter().any(|input| changed.overlaps(input)) {
             found.insert(space.prefix.clone());
         }

@@ -156,13 +156,13 @@ impl<C: Connect> Keeper<C> {
         state: &State,
         prefix: &Bytes,
     ) -> Result<bool, Problem> {
-        let book = rulebook(ledger).await?;
-        if records_of(book.as_deref(), prefix).is_some() {
+        let rulebook = rulebook(ledger).await?;
+        if records_of(rulebook.as_deref(), prefix).is_some() {
             return Ok(companion_of_dropped(ledger, state, prefix).await?.is_some());
         }
 
-        let mut found = unfinished(ledger, book.as_deref(), prefix).await?;
-        if found.is_none() && can_be_in_breach(book.as_deref(), prefix) {
+        let mut found = unfinished(ledger, rulebook.as_deref(), prefix).await?;
+        if found.is_none() && can_be_in_breach(rulebook.as_deref(), prefix) {
             let identity = block_in_place(|| votes::identity(&self.dir));
             let identity = identity.map_err(|error| Problem::new(Kind::Files, error))?;
             found = Box::pin(in_breach_for(ledger, vec![identity], prefix)).await?;
@@ -192,8 +192,8 @@ async fn companion_of_dropped(
     state: &State,
     prefix: &Bytes,
 ) -> Result<Option<Contents>, Problem> {
-    let book = rulebook(ledger).await?;
-    let Some((contents, records)) = records_of(book.as_deref(), prefix) else {
+    let rulebook = rulebook(ledger).await?;
+    let Some((contents, records)) = records_of(rulebook.as_deref(), prefix) else {
         return Ok(None);
     };
 

@@ -57,11 +57,11 @@ pub async fn closings(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<It
     }
 
     // The command for the records covers all their companions, so those become one item.
-    let book = rulebook(ledger).await.ok().flatten();
+    let rulebook = rulebook(ledger).await.ok().flatten();
     let mut items = Vec::new();
     let mut by_records = BTreeMap::<_, BTreeSet<String>>::new();
     for (prefix, item) in waiting {
-        match records_of(book.as_deref(), &prefix) {
+        match records_of(rulebook.as_deref(), &prefix) {
             Some((_, records)) if dropped.contains_key(&records) => {
                 let names = item.waiting_for.into_iter().map(|member| member.name);
                 by_records.entry(records).or_default().extend(names);

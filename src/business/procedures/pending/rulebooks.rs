@@ -51,11 +51,11 @@ async fn items(ledger: &Ledger, members: &[NamedMember]) -> Result<Vec<Item>, Er
         return Ok(items);
     };
     // A text from a later release must not hide the other items.
-    let Ok(book) = Rulebook::parse(&current.text) else {
+    let Ok(rulebook) = Rulebook::parse(&current.text) else {
         return Ok(items);
     };
     for member in members {
-        for (prefix, readers) in records.ungranted(&book, &member.name).await? {
+        for (prefix, readers) in records.ungranted(&rulebook, &member.name).await? {
             let matter = Matter::UngrantedReaders {
                 prefix,
                 readers,

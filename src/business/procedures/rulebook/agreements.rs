@@ -41,7 +41,7 @@ enum Untried {
 
 struct Trials<'a> {
     records: &'a Records<'a>,
-    book: &'a Rulebook,
+    rulebook: &'a Rulebook,
     /// The rulebook in effect.
     previous: Option<&'a Rulebook>,
     changed: Vec<&'a SpaceTransition>,
@@ -53,14 +53,14 @@ struct Trials<'a> {
 /// Describes the open agreements that the `transitions` would keep from executing.
 pub(super) async fn misfits(
     records: &Records<'_>,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     previous: Option<&Rulebook>,
     transitions: &[SpaceTransition],
 ) -> Section {
     let mut section = Section::new("Open agreements");
     let mut trials = Trials {
         records,
-        book,
+        rulebook,
         previous,
         changed: transitions.iter().filter(|each| each.is_change()).collect(),
         known: BTreeMap::new(),
@@ -168,7 +168,7 @@ impl<'a> Trials<'a> {
     /// Returns a private field of the record at `key` that leaves its group. No party accepts parts
     /// that were encrypted before such a change.
     fn displaced_field(&self, key: &[u8]) -> Option<&'a String> {
-        let groups = &self.book.space_of(key)?.groups;
+        let groups = &self.rulebook.space_of(key)?.groups;
         for old in &self.previous?.space_of(key)?.groups {
             let new = groups.iter().find(|group| group.name == old.name);
             for name in &old.fields {
@@ -230,7 +230,7 @@ impl<'a> Trials<'a> {
         }
 
         let none = RuleSet::default();
-        let space = declared_at(Some(self.book), &declared.prefix);
+        let space = declared_at(Some(self.rulebook), &declared.prefix);
         let rules = space.map_or(&none, |space| &space.rule_set);
         let parties = agreement.parties.iter().map(|party| party.who.to_string());
         let signers = Vec::from_iter(parties.chain([proposer]));

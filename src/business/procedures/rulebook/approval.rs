@@ -253,14 +253,14 @@ impl Procedure for Approval<'_> {
             current.text == plan.proposal.text && (is_new || plan.already_in_effect().is_some())
         });
         let own = Who::Member(self.member.clone());
-        let has_private_fields = plan.book.spaces().iter().any(Space::has_private_fields);
+        let has_private_fields = plan.rulebook.spaces().iter().any(Space::has_private_fields);
         if let Some(current) = current {
             let readers = BTreeSet::from_iter(has_private_fields.then_some(&own));
             let unannounced = self.without_reading_key(&records, readers).await?;
             return Ok(State {
                 lacks_reading_key: !unannounced.is_empty(),
                 in_effect: Some(current.number),
-                ungranted: records.ungranted(&plan.book, &self.member).await?,
+                ungranted: records.ungranted(&plan.rulebook, &self.member).await?,
                 has_incomplete_totals: has_incomplete_totals(&records).await?,
                 ..State::default()
             });
@@ -325,11 +325,11 @@ pub async fn grant(
     identity: &SecretKey,
     current: &Adopted,
 ) -> Result<Vec<(Bytes, Vec<Who>)>, Error> {
-    let book = Rulebook::parse(&current.text)?;
+    let rulebook = Rulebook::parse(&current.text)?;
     let ungranted = records
-        .ungranted(&book, &records.member_of(identity)?)
+        .ungranted(&rulebook, &records.member_of(identity)?)
         .await?;
-    if book.spaces().iter().any(Space::has_private_fields) {
+    if rulebook.spaces().iter().any(Space::has_private_fields) {
         let keyring = home::keyring(home, records.ledger, identity).await?;
         keyring.announce().await?;
     }

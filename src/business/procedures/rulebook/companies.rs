@@ -8,15 +8,15 @@ use consortium_rulebook::Rulebook;
 use super::sentences::{Section, Topic, list};
 use super::state::Records;
 
-/// Says whether `book` opens the spaces to partners, and which of its names nobody has yet.
+/// Says whether `rulebook` opens the spaces to partners, and which of its names nobody has yet.
 pub(super) fn section(
     records: &Records<'_>,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     previous: Option<&Rulebook>,
     rules: LedgerRules,
 ) -> Section {
     let mut section = Section::new("Companies");
-    if book.has_partners() && !previous.is_some_and(Rulebook::has_partners) {
+    if rulebook.has_partners() && !previous.is_some_and(Rulebook::has_partners) {
         section.add(
             Topic::Access,
             "A field of the type member can name any company of the ledger, including a partner \
@@ -24,8 +24,8 @@ pub(super) fn section(
         );
     }
 
-    let signing = book.signing_companies();
-    let named = BTreeSet::from_iter(book.members().union(&signing).map(String::as_str));
+    let signing = rulebook.signing_companies();
+    let named = BTreeSet::from_iter(rulebook.members().union(&signing).map(String::as_str));
     let free = &named - &records.companies();
     if !free.is_empty() {
         let text = format!(

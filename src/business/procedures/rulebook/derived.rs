@@ -127,16 +127,16 @@ fn is_formula(space: &Space, message: &str) -> bool {
 }
 
 /// Describes the time zone, if it differs from that of `previous`.
-pub(super) fn time_zone(book: &Rulebook, previous: Option<&Rulebook>) -> Section {
+pub(super) fn time_zone(rulebook: &Rulebook, previous: Option<&Rulebook>) -> Section {
     let mut section = Section::new("Time zone");
-    let zone = book.time_zone().unwrap_or("UTC");
+    let zone = rulebook.time_zone().unwrap_or("UTC");
     let old = previous.and_then(Rulebook::time_zone).unwrap_or("UTC");
     if zone != old {
         let text = format!("The dates that it works out are those of {zone}, instead of {old}.");
         section.add(Topic::Change, text);
     }
 
-    let Some(named) = book.named_zone() else {
+    let Some(named) = rulebook.named_zone() else {
         return section;
     };
     if let Some(before) = previous.and_then(Rulebook::named_zone)

@@ -7,21 +7,21 @@ use consortium_rulebook::{Rulebook, Space};
 use super::sentences::{Section, Topic, add_access, list, owners, shown};
 
 /// Returns the terms of the spaces in the order of the file, followed by those of their companions.
-pub(super) fn all_terms(book: &Rulebook) -> Vec<SpaceTerms> {
-    let spaces = book.spaces().iter();
+pub(super) fn all_terms(rulebook: &Rulebook) -> Vec<SpaceTerms> {
+    let spaces = rulebook.spaces().iter();
     let companions = spaces.clone().filter_map(Space::documents_terms);
     spaces.map(Space::terms).chain(companions).collect()
 }
 
-/// Describes what happens to a companion of `book`. The section is empty if nothing does.
+/// Describes what happens to a companion of `rulebook`. The section is empty if nothing does.
 pub(super) fn section(
-    book: &Rulebook,
+    rulebook: &Rulebook,
     previous: Option<&Rulebook>,
     transition: &SpaceTransition,
     rules: LedgerRules,
 ) -> Section {
     let declared = &transition.declared;
-    let space = book.space_with_documents_at(&declared.prefix);
+    let space = rulebook.space_with_documents_at(&declared.prefix);
     let space = space.expect("a companion belongs to a space of its rulebook");
     let name = format!("documents of {} ({})", space.name, shown(&declared.prefix));
     let is_erasable =
@@ -60,13 +60,16 @@ pub(super) fn section(
     section
 }
 
-/// Describes the companions that `previous` declares and `book` does not, because their space has
+/// Describes the companions that `previous` declares and `rulebook` does not, because their space has
 /// another name or owner, or has no documents any more.
-pub(super) fn left_out(book: &Rulebook, previous: Option<&Rulebook>) -> Vec<Section> {
+pub(super) fn left_out(rulebook: &Rulebook, previous: Option<&Rulebook>) -> Vec<Section> {
     let spaces = previous.map_or(&[][..], Rulebook::spaces).iter();
     let mut sections = Vec::new();
     for prefix in spaces.filter_map(Space::documents_prefix) {
-        if book.space_with_documents_at(prefix.as_bytes()).is_some() {
+        if rulebook
+            .space_with_documents_at(prefix.as_bytes())
+            .is_some()
+        {
             continue;
         }
 

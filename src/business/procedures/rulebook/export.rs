@@ -25,10 +25,10 @@ pub async fn export(records: &Records<'_>, prefixes: &[Bytes]) -> Result<Exporte
 
     let current = records.current().await?;
     let previous = current.as_ref().map_or("", |current| &current.text);
-    let book = Rulebook::parse(previous)?;
+    let rulebook = Rulebook::parse(previous)?;
     spaces.retain(|space| {
-        declared_at(Some(&book), &space.prefix).is_none()
-            && book.space_with_documents_at(&space.prefix).is_none()
+        declared_at(Some(&rulebook), &space.prefix).is_none()
+            && rulebook.space_with_documents_at(&space.prefix).is_none()
     });
 
     // One company's own spaces must not get into the partners' file by themselves.
@@ -47,7 +47,11 @@ pub async fn export(records: &Records<'_>, prefixes: &[Bytes]) -> Result<Exporte
 
     let text = consortium_rulebook::export(previous, &existing)?;
     let obstacles = match Rulebook::parse(&text) {
-        Ok(book) => book.refusals().iter().map(ToString::to_string).collect(),
+        Ok(rulebook) => rulebook
+            .refusals()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         Err(error) => vec![error.to_string()],
     };
     Ok(Exported {

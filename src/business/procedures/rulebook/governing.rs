@@ -97,15 +97,17 @@ impl Governing {
             None => None,
         };
 
-        let book = rulebook
+        let parsed = rulebook
             .as_ref()
             .map(|adopted| Rulebook::parse(&adopted.text));
-        let book = book.and_then(Result::ok);
-        let space = book.as_ref().and_then(|book| book.space_of(&entry.key));
+        let parsed = parsed.and_then(Result::ok);
+        let space = parsed
+            .as_ref()
+            .and_then(|rulebook| rulebook.space_of(&entry.key));
         let declared = match space {
             Some(space) => Some((space.name.clone(), space.terms())),
-            None => book.as_ref().and_then(|book| {
-                let space = book.space_with_documents_at(&entry.key)?;
+            None => parsed.as_ref().and_then(|rulebook| {
+                let space = rulebook.space_with_documents_at(&entry.key)?;
                 let name = format!("the documents of {}", space.name);
                 Some((name, space.documents_terms()?))
             }),

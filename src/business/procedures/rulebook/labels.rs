@@ -15,10 +15,10 @@ const UNIT: &str = "unit";
 struct Settings(BTreeMap<(String, &'static str), String>);
 
 /// Describes the settings that differ from those of `previous`.
-pub(super) fn section(book: &Rulebook, previous: Option<&Rulebook>) -> Section {
+pub(super) fn section(rulebook: &Rulebook, previous: Option<&Rulebook>) -> Section {
     let Settings(mut old) = previous.map(Settings::of).unwrap_or_default();
     let mut section = Section::new("Labels and actions at the desks");
-    for (key, value) in Settings::of(book).0 {
+    for (key, value) in Settings::of(rulebook).0 {
         let (item, setting) = &key;
         match old.remove(&key) {
             None => section.add(
@@ -48,13 +48,13 @@ pub(super) fn section(book: &Rulebook, previous: Option<&Rulebook>) -> Section {
 }
 
 impl Settings {
-    fn of(book: &Rulebook) -> Self {
+    fn of(rulebook: &Rulebook) -> Self {
         let mut settings = Self::default();
-        for (company, label) in book.labels() {
+        for (company, label) in rulebook.labels() {
             settings.add(&format!("the company {company}"), "label", [label]);
         }
 
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             let name = &space.name;
             settings.add(name, "label", &space.label);
             settings.add(name, "list of columns", &space.columns);

@@ -78,8 +78,8 @@ pub enum Error {
     Rejected(Box<Rejection>),
 }
 
-/// Returns the space of `book` that has exactly this prefix.
-fn declared_at<'a>(book: Option<&'a Rulebook>, prefix: &[u8]) -> Option<&'a Space> {
-    let mut spaces = book?.spaces().iter();
+/// Returns the space of `rulebook` that has exactly this prefix.
+fn declared_at<'a>(rulebook: Option<&'a Rulebook>, prefix: &[u8]) -> Option<&'a Space> {
+    let mut spaces = rulebook?.spaces().iter();
     spaces.find(|space| space.prefix == prefix)
 }

@@ -34,7 +34,7 @@ pub enum Depth {
 /// What a text would change on a ledger.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    pub book: Rulebook,
+    pub rulebook: Rulebook,
     pub proposal: RulebookProposal,
     /// The version that is in effect.
     pub replaces: Option<Adopted>,
@@ -61,23 +61,26 @@ impl Plan {
     ) -> Result<Self, Error> {
         let rules = upgrade::rules_as_to(records.ledger, Feature::ProtectedRecords).await?;
         let text = &stored_text(file, rules);
-        let book = Rulebook::parse(text)?;
-        if let Some(refusal) = book.refusals().first() {
+        let rulebook = Rulebook::parse(text)?;
+        if let Some(refusal) = rulebook.refusals().first() {
             let reason = refusal.to_string();
             return Err(Error::Impossible { reason });
         }
         if !rules.has(Feature::ProtectedRecords)
-            && book.spaces().iter().any(Space::declares_erasable_content)
+            && rulebook
+                .spaces()
+                .iter()
+                .any(Space::declares_erasable_content)
         {
             let reason = "an erasable document needs format 7: upgrade the ledger first".into();
             return Err(Error::Impossible { reason });
         }
-        let declarations = book.declarations_for(rules);
+        let declarations = rulebook.declarations_for(rules);
         let declarations = declarations.expect("only edition 1 has none, and it is refused");
         upgrade::require_writable::<Error>(records.ledger).await?;
-        recount::require_format(records, &book).await?;
+        recount::require_format(records, &rulebook).await?;
 
-        let declared = documents::all_terms(&book);
+        let declared = documents::all_terms(&rulebook);
         let (replaces, standings) =
             tokio::try_join!(records.current(), records.standings(&declared))?;
 
@@ -86,16 +89,16 @@ impl Plan {
         let previous = previous.and_then(Result::ok);
 
         // A field can have been private in any of them, even if the latest does not declare it.
-        let mut earlier_books = Vec::new();
+        let mut earlier_rulebooks = Vec::new();
         if replaces.is_some() {
             for version in records.versions().await? {
-                earlier_books.extend(Rulebook::parse(&version.text).ok());
+                earlier_rulebooks.extend(Rulebook::parse(&version.text).ok());
             }
         }
 
         let mut sections = Vec::new();
         let mut with_new_private_rules = BTreeSet::new();
-        for (space, standing) in book.spaces().iter().zip(&standings) {
+        for (space, standing) in rulebook.spaces().iter().zip(&standings) {
             let before = declared_at(previous.as_ref(), &space.prefix);
             let mut section = sentences::of_space(space, before, &standing.transition);
             section.extend(sentences::of_removed_fields(
@@ -106,56 +109,64 @@ impl Plan {
             section.extend(sentences::of_writer_fields(space, before));
 
             let mut earlier = Vec::new();
-            for old in &earlier_books {
+            for old in &earlier_rulebooks {
                 earlier.extend(declared_at(Some(old), &space.prefix));
             }
             let private = private_fields::of_space(space, before, &earlier, &standing.transition);
             section.extend(private.sentences);
-            let moved = private_fields::of_moved_name(space, &earlier_books, &earlier);
+            let moved = private_fields::of_moved_name(space, &earlier_rulebooks, &earlier);
             section.extend(moved);
             if sentences::have_private_rules_changed(space, before) {
                 with_new_private_rules.insert(space.name.clone());
             }
             if let Some(previous) = &previous {
-                section.extend(sentences::of_member_fields(space, &book, previous));
+                section.extend(sentences::of_member_fields(space, &rulebook, previous));
             }
             if standing.transition.current.is_some() && !standing.transition.is_unused {
-                section.extend(recount::obstacles(records, space, &book, previous.as_ref()).await?);
+                section.extend(
+                    recount::obstacles(records, space, &rulebook, previous.as_ref()).await?,
+                );
             }
             section.extend(obstacles(records, &space.groups, standing).await?);
             section.extend(misfits(records, space, &standing.transition, depth).await);
             section.extend(sentences::of_untried_values(
                 space,
-                &book,
+                &rulebook,
                 previous.as_ref(),
                 &standing.transition,
             ));
             sections.push(section);
         }
-        for standing in &standings[book.spaces().len()..] {
+        for standing in &standings[rulebook.spaces().len()..] {
             let mut section =
-                documents::section(&book, previous.as_ref(), &standing.transition, rules);
+                documents::section(&rulebook, previous.as_ref(), &standing.transition, rules);
             section.extend(obstacles(records, &[], standing).await?);
             sections.push(section);
         }
-        sections.extend(sentences::of_dropped_spaces(&book, previous.as_ref()));
-        sections.extend(documents::left_out(&book, previous.as_ref()));
+        sections.extend(sentences::of_dropped_spaces(&rulebook, previous.as_ref()));
+        sections.extend(documents::left_out(&rulebook, previous.as_ref()));
 
         let number = replaces.as_ref().map_or(0, |old| old.number);
         let basis = basis_of(number, &standings);
         let transitions = Vec::from_iter(standings.into_iter().map(|each| each.transition));
-        sections.push(agreements::misfits(records, &book, previous.as_ref(), &transitions).await);
-        sections.push(private_fields::unannounced(records, &book).await?);
+        sections
+            .push(agreements::misfits(records, &rulebook, previous.as_ref(), &transitions).await);
+        sections.push(private_fields::unannounced(records, &rulebook).await?);
         let is_new_edition = previous.as_ref().map(Rulebook::edition) != Some(Edition::Second);
         if is_new_edition {
             sections.push(edition::section(records, &declarations).await?);
         }
         let in_effect = records.declarations().await?;
         sections.push(protections::section(&declarations, in_effect.as_ref()));
-        sections.push(derived::time_zone(&book, previous.as_ref()));
+        sections.push(derived::time_zone(&rulebook, previous.as_ref()));
         sections.push(derived::without_pins(text, rules));
-        sections.push(companies::section(records, &book, previous.as_ref(), rules));
-        sections.push(labels::section(&book, previous.as_ref()));
+        sections.push(companies::section(
+            records,
+            &rulebook,
+            previous.as_ref(),
+            rules,
+        ));
+        sections.push(labels::section(&rulebook, previous.as_ref()));
         sections.retain(|section| !section.sentences.is_empty());
 
         let voters = records.voters();
@@ -173,7 +184,7 @@ impl Plan {
             proposal,
             consent,
             voters: voters.into_iter().map(str::to_owned).collect(),
-            book,
+            rulebook,
             replaces,
             transitions,
             sections,
@@ -236,12 +247,12 @@ impl Plan {
     /// any ledger can adopt its own export. It leaves out the warnings of the version in effect.
     pub fn check(&self) -> Report {
         let is_unchanged = |finding: &mut Finding| {
-            let mut all = self.book.spaces().iter().zip(&self.transitions);
+            let mut all = self.rulebook.spaces().iter().zip(&self.transitions);
             all.any(|(space, transition)| space.name == finding.space && !transition.is_change())
                 && !self.with_new_private_rules.contains(&finding.space)
         };
 
-        let mut report = self.book.check();
+        let mut report = self.rulebook.check();
         if let Some(old) = &self.replaces
             && let Ok(previous) = Rulebook::parse(&old.text)
         {

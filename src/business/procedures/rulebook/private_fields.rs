@@ -17,13 +17,13 @@ const KEYS_PER_QUERY: usize = 32;
 /// The number of conditions and changes that the ledger allows in an agreement.
 const AGREED_KEYS_MAX: usize = 256;
 
-/// Returns the companies that can be readers of a private field in `book`.
-pub fn possible_readers(book: &Rulebook) -> BTreeSet<String> {
+/// Returns the companies that can be readers of a private field in `rulebook`.
+pub fn possible_readers(rulebook: &Rulebook) -> BTreeSet<String> {
     let mut companies = BTreeSet::new();
-    for group in book.spaces().iter().flat_map(|space| &space.groups) {
+    for group in rulebook.spaces().iter().flat_map(|space| &space.groups) {
         companies.extend(group.companies.iter().cloned());
         if !group.reader_fields.is_empty() {
-            companies.extend(book.members().iter().cloned());
+            companies.extend(rulebook.members().iter().cloned());
         }
     }
     companies
@@ -94,15 +94,15 @@ pub(super) fn of_space(
     section
 }
 
-/// Says what it reveals that the name of `space` has had another prefix in the earlier `books`,
+/// Says what it reveals that the name of `space` has had another prefix in the earlier `rulebooks`,
 /// which are given newest first. A desk's callers name a space, so their writes follow the name,
 /// while those of other programs stay with the prefix. `earlier` is as for [`of_space`].
 pub(super) fn of_moved_name(
     space: &Space,
-    books: &[Rulebook],
+    rulebooks: &[Rulebook],
     earlier: &[&Space],
 ) -> Vec<Sentence> {
-    let all = books.iter().flat_map(Rulebook::spaces);
+    let all = rulebooks.iter().flat_map(Rulebook::spaces);
     let namesakes = Vec::from_iter(all.filter(|old| old.name == space.name));
     let mut sentences = Vec::new();
     if space.readers.is_none() {
@@ -388,8 +388,11 @@ fn add_consequences(section: &mut Section, space: &Space, field: &Field, earlier
 }
 
 /// Names the possible readers of private fields that have not announced a reading key.
-pub(super) async fn unannounced(records: &Records<'_>, book: &Rulebook) -> Result<Section, Error> {
-    let mut lacking = possible_readers(book);
+pub(super) async fn unannounced(
+    records: &Records<'_>,
+    rulebook: &Rulebook,
+) -> Result<Section, Error> {
+    let mut lacking = possible_readers(rulebook);
     let identities = lacking.iter().flat_map(|name| records.names.key_of(name));
     for keys in Vec::from_iter(identities).chunks(KEYS_PER_QUERY) {
         let query = Query::ReadingKeys(keys.to_vec());

@@ -18,9 +18,12 @@ use crate::upgrade::{self, StatusError};
 /// The format in which members first keep totals of lines and cells.
 const CELLS_FORMAT: u8 = 7;
 
-/// Fails if the ledger's format is too old for a total of `book`.
-pub(super) async fn require_format(records: &Records<'_>, book: &Rulebook) -> Result<(), Error> {
-    let mut totals = book.totals();
+/// Fails if the ledger's format is too old for a total of `rulebook`.
+pub(super) async fn require_format(
+    records: &Records<'_>,
+    rulebook: &Rulebook,
+) -> Result<(), Error> {
+    let mut totals = rulebook.totals();
     let Some(total) = totals.find(|total| total.has_lines_or_cells()) else {
         return Ok(());
     };
@@ -42,14 +45,14 @@ pub(super) async fn require_format(records: &Records<'_>, book: &Rulebook) -> Re
 pub(super) async fn obstacles(
     records: &Records<'_>,
     source: &Space,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     previous: Option<&Rulebook>,
 ) -> Result<Vec<Sentence>, Error> {
     let before = previous.and_then(|previous| previous.space_of(&source.prefix));
     let known = Vec::from_iter(previous.iter().flat_map(|old| totals_over(old, source)));
 
     let mut texts = Vec::new();
-    for total in totals_over(book, source) {
+    for total in totals_over(rulebook, source) {
         let mut old = known.iter();
         let kept = old.find(|old| old.total == total.total && old.is_private == total.is_private);
         if let Some(old) = kept {
@@ -70,7 +73,7 @@ pub(super) async fn obstacles(
         }
     }
 
-    for name in running_fields(book, source) {
+    for name in running_fields(rulebook, source) {
         if before.is_some_and(|before| before.field(name).is_none()) {
             texts.push(format!(
                 "The field {name} cannot be computed for the existing records, because it needs a \
@@ -101,8 +104,8 @@ fn stranded_cells(total: &SpaceTotal, old: &SpaceTotal) -> Option<String> {
     None
 }
 
-fn totals_over<'a>(book: &'a Rulebook, source: &Space) -> Vec<&'a SpaceTotal> {
-    let all = book.totals();
+fn totals_over<'a>(rulebook: &'a Rulebook, source: &Space) -> Vec<&'a SpaceTotal> {
+    let all = rulebook.totals();
     all.filter(|total| total.total.source == source.prefix)
         .collect()
 }
@@ -176,8 +179,8 @@ mod tests {
             spaces.moves.owner = 'a'
             spaces.moves.fields = {{ to.refers_to = 'accounts', kind = {kind} }}"
         );
-        let book = Rulebook::parse(&text).unwrap();
-        let mut totals = book.totals();
+        let rulebook = Rulebook::parse(&text).unwrap();
+        let mut totals = rulebook.totals();
         totals.next().unwrap().clone()
     }
 

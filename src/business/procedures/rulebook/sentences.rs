@@ -177,7 +177,7 @@ pub(super) fn of_removed_fields(
 /// Says which stored values may stop fitting, although a plan does not try them.
 pub(super) fn of_untried_values(
     space: &Space,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     previous: Option<&Rulebook>,
     transition: &SpaceTransition,
 ) -> Option<Sentence> {
@@ -197,7 +197,7 @@ pub(super) fn of_untried_values(
         known = targets(previous, &before.fields);
     }
     let mut names = Vec::new();
-    for (name, target) in targets(book, &space.fields) {
+    for (name, target) in targets(rulebook, &space.fields) {
         // If the space had fields, then its entries have no values in a field that is new.
         let old = known.iter().find(|(other, _)| *other == name);
         let is_new_target = old.map_or(known.is_empty(), |(_, old)| *old != target);
@@ -218,18 +218,18 @@ pub(super) fn of_untried_values(
 }
 
 /// Returns the name of each field, and the prefix of the space that it refers to, if any.
-fn targets<'a>(book: &'a Rulebook, fields: &[Field]) -> Vec<(String, Option<&'a [u8]>)> {
+fn targets<'a>(rulebook: &'a Rulebook, fields: &[Field]) -> Vec<(String, Option<&'a [u8]>)> {
     let mut found = Vec::new();
     for field in fields {
         let mut prefix = None;
         if let Kind::Reference { space } = &field.kind {
-            let target = book.spaces().iter().find(|other| other.name == *space);
+            let target = rulebook.spaces().iter().find(|other| other.name == *space);
             prefix = target.map(|target| &target.prefix[..]);
         }
         found.push((field.name.clone(), prefix));
 
         if let Kind::Lines(cells) = &field.kind {
-            for (name, prefix) in targets(book, cells) {
+            for (name, prefix) in targets(rulebook, cells) {
                 found.push((format!("{}.{name}", field.name), prefix));
             }
         }
@@ -558,7 +558,7 @@ fn add_rules(section: &mut Section, space: &Space, before: Option<&Space>, curre
 /// Says how the values of the fields of the type `member` in `space` change.
 pub(super) fn of_member_fields(
     space: &Space,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     previous: &Rulebook,
 ) -> Option<Sentence> {
     fn has_member(fields: &[Field]) -> bool {
@@ -567,20 +567,20 @@ pub(super) fn of_member_fields(
             .any(|field| has_kind(field, &|kind| *kind == Kind::Member))
     }
 
-    let is_same = book.members() == previous.members() && !previous.has_partners();
-    if is_same || book.has_partners() || !has_member(&space.fields) {
+    let is_same = rulebook.members() == previous.members() && !previous.has_partners();
+    if is_same || rulebook.has_partners() || !has_member(&space.fields) {
         return None;
     }
-    let members = list(book.members(), "or");
+    let members = list(rulebook.members(), "or");
     let text = format!("A field that holds a member can now hold {members}.");
     Some(Sentence::new(Topic::Change, text))
 }
 
-/// Describes the spaces of `previous` that `book` leaves out.
-pub(super) fn of_dropped_spaces(book: &Rulebook, previous: Option<&Rulebook>) -> Vec<Section> {
+/// Describes the spaces of `previous` that `rulebook` leaves out.
+pub(super) fn of_dropped_spaces(rulebook: &Rulebook, previous: Option<&Rulebook>) -> Vec<Section> {
     let mut sections = Vec::new();
     for space in previous.map_or(&[][..], Rulebook::spaces) {
-        if declared_at(Some(book), &space.prefix).is_some() {
+        if declared_at(Some(rulebook), &space.prefix).is_some() {
             continue;
         }
 

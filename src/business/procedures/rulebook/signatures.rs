@@ -136,8 +136,8 @@ mod tests {
                 paid = 'boolean'
                 total = {{ type = 'integer', readers = ['seller', 'buyer', 'audit'] }}"
             );
-            let book = Rulebook::parse(&text).expect(&rule);
-            let space = &book.spaces()[0];
+            let rulebook = Rulebook::parse(&text).expect(&rule);
+            let space = &rulebook.spaces()[0];
 
             let found = lone_writes(space, &space.groups[0]);
             assert_eq!(found, LoneWrites { creates, changes }, "{rule}");

@@ -298,16 +298,16 @@ impl<'a> Records<'a> {
         Ok(page.is_some_and(|page| page.answer.entries.is_empty()))
     }
 
-    /// Returns the readers of the spaces in `book` that have no grant yet, for the spaces whose
+    /// Returns the readers of the spaces in `rulebook` that have no grant yet, for the spaces whose
     /// owner is `member`. A rulebook adds a reader first, and the owner then gives it the secrets.
     pub async fn ungranted(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         member: &str,
     ) -> Result<Vec<(Bytes, Vec<Who>)>, Error> {
         let identity = self.names.key_of(member);
         let mut found = Vec::new();
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             let Some(declared) = &space.readers else {
                 continue;
             };

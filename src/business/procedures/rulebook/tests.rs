@@ -79,8 +79,8 @@ fn an_approval_proposes_announces_approves_and_grants_in_that_order() {
 /// Returns what a plan says if the used space `a` changes from the settings `old` to `new`.
 fn sentences(old: &str, new: &str) -> Vec<String> {
     let parse = |settings| Rulebook::parse(&format!("[spaces.a]\n{settings}")).expect(settings);
-    let books = [old, new].map(parse);
-    let [old, new] = books.each_ref().map(|book| &book.spaces()[0]);
+    let rulebooks = [old, new].map(parse);
+    let [old, new] = rulebooks.each_ref().map(|rulebook| &rulebook.spaces()[0]);
 
     let transition = SpaceTransition::new(new.terms(), Some(old.terms()));
     let section = sentences::of_space(new, Some(old), &transition);
@@ -108,12 +108,12 @@ fn a_plan_says_which_values_it_has_not_tried() {
         ),
     ] {
         let previous = parse(old);
-        let book = parse(new);
-        let space = &book.spaces()[0];
+        let rulebook = parse(new);
+        let space = &rulebook.spaces()[0];
         let current = previous.spaces()[0].terms();
         let transition = SpaceTransition::new(space.terms(), Some(current));
 
-        let found = sentences::of_untried_values(space, &book, Some(&previous), &transition);
+        let found = sentences::of_untried_values(space, &rulebook, Some(&previous), &transition);
         assert_eq!(found.is_some(), part.is_some(), "{old} -> {new}");
         if let (Some(found), Some(part)) = (found, part) {
             assert!(found.text.contains(part), "{found:?}");
@@ -346,12 +346,12 @@ async fn adopt_with_interruptions(company: &Company, text: &str) -> Vec<Step> {
 async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader_its_past() {
     let company = Company::start().await;
     let member = company.member().await.name;
-    let book = |readers: &str| {
+    let rulebook = |readers: &str| {
         format!("edition = 2\n[spaces.deals]\nowner = '{member}'\nreaders = [{readers}]\n")
     };
     let prefix = format!("_private/{member}/deals/");
 
-    let steps = adopt_with_interruptions(&company, &book(&format!("'{member}'"))).await;
+    let steps = adopt_with_interruptions(&company, &rulebook(&format!("'{member}'"))).await;
     assert_eq!(
         steps,
         [Step::Propose, Step::AnnounceReadingKey, Step::Approve]
@@ -365,7 +365,7 @@ async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader
 
     company.name("shop", &key(1)).await;
     let shop = company.client("shop");
-    let steps = adopt_with_interruptions(&company, &book(&format!("'{shop}'"))).await;
+    let steps = adopt_with_interruptions(&company, &rulebook(&format!("'{shop}'"))).await;
     let grant = Step::Grant(prefix.clone().into(), vec![shop]);
     assert_eq!(steps, [Step::Propose, Step::Approve, grant]);
     assert_works(&company.keyring(&key(1)).await, prefix.as_bytes()).await;
@@ -457,7 +457,7 @@ async fn an_export_takes_a_ledger_with_a_rulebook_of_edition_1_to_edition_2() {
 
 #[test]
 fn a_total_cannot_use_a_field_that_the_existing_records_lack() {
-    let book = |total: &str, field: &str| {
+    let rulebook = |total: &str, field: &str| {
         let text = format!(
             "edition = 2
             spaces.accounts = {{ owner = 'x', totals.{total} }}
@@ -465,7 +465,7 @@ fn a_total_cannot_use_a_field_that_the_existing_records_lack() {
         );
         Rulebook::parse(&text).unwrap()
     };
-    let previous = book("paid.sum = 'payments.a'", "a = 'integer'");
+    let previous = rulebook("paid.sum = 'payments.a'", "a = 'integer'");
 
     let optional = "b = { type = 'integer', optional = true }";
     for (total, field, is_refused) in [
@@ -479,9 +479,9 @@ fn a_total_cannot_use_a_field_that_the_existing_records_lack() {
             false,
         ),
     ] {
-        let new = book(total, field);
+        let new = rulebook(total, field);
         let declared = &new.spaces()[0].totals[0];
-        let [source, before] = [&new, &previous].map(|book| &book.spaces()[1]);
+        let [source, before] = [&new, &previous].map(|rulebook| &rulebook.spaces()[1]);
         let reason = recount::changed_input(declared, source, before, declared.name == "paid");
         assert_eq!(reason.is_some(), is_refused, "{total} {field}");
     }

@@ -197,10 +197,10 @@ impl Scenario {
             spaces: BTreeMap<String, Vec<String>>,
             totals: Vec<String>,
         }
-        let book: Rulebook = serde_json::from_str(text).expect("spaces and totals");
+        let rulebook: Rulebook = serde_json::from_str(text).expect("spaces and totals");
 
         let mut spaces = Vec::new();
-        for (prefix, rules) in book.spaces {
+        for (prefix, rules) in rulebook.spaces {
             let mut space = terms("", "alice", &["alice", "bob"]);
             space.prefix = prefix.into();
             if !rules.is_empty() {
@@ -208,7 +208,7 @@ impl Scenario {
             }
             spaces.push(space);
         }
-        let totals = book.totals.iter().map(|name| self.totals[name].clone());
+        let totals = rulebook.totals.iter().map(|name| self.totals[name].clone());
         self.ledger.declare_totals(&spaces, totals.collect())
     }
 

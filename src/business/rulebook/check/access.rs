@@ -12,11 +12,11 @@ use consortium_rules::{Rule, outline};
 
 use super::shapes::{Analysis, Write};
 use super::{Finding, Report};
-use crate::book::Rulebook;
 use crate::kind::Kind;
+use crate::rulebook::Rulebook;
 use crate::space::{Space, owners};
 
-pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
+pub(super) fn check(rulebook: &Rulebook, space: &Space, report: &mut Report) {
     let finding = |what: String| {
         let message = format!("the space {} {what}", space.name);
         Finding::new(space, space.line, &message)
@@ -26,7 +26,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         .extend(problems(space).into_iter().map(finding));
     report
         .warnings
-        .extend(warnings(book, space).into_iter().map(finding));
+        .extend(warnings(rulebook, space).into_iter().map(finding));
 }
 
 fn problems(space: &Space) -> Vec<String> {
@@ -68,7 +68,7 @@ fn problems(space: &Space) -> Vec<String> {
     problems
 }
 
-fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
+fn warnings(rulebook: &Rulebook, space: &Space) -> Vec<String> {
     let mut warnings = Vec::new();
     let prefix = String::from_utf8_lossy(&space.prefix);
     let private_member = private_parts(&prefix).map(|(member, _)| member);
@@ -76,7 +76,7 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
         let own = format!("{member}/");
         prefix.starts_with(&own) || own.starts_with(&*prefix)
     };
-    let members = book.members.iter().map(String::as_str);
+    let members = rulebook.members.iter().map(String::as_str);
     for member in members.filter(overlaps).chain(private_member) {
         if !space.owner.accounts().any(|owner| owner == member) {
             warnings.push(format!(
@@ -119,7 +119,7 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
         }
     }
 
-    warnings.extend(changes_by_strangers(book, space));
+    warnings.extend(changes_by_strangers(rulebook, space));
 
     if !space.is_enforced() && !space.fields.is_empty() {
         warnings.push(
@@ -135,7 +135,7 @@ fn warnings(book: &Rulebook, space: &Space) -> Vec<String> {
 ///
 /// A signature that a rule demands is taken to be intended, whether it is that of a party or, for
 /// example, of a bank.
-fn changes_by_strangers(book: &Rulebook, space: &Space) -> Option<String> {
+fn changes_by_strangers(rulebook: &Rulebook, space: &Space) -> Option<String> {
     if !space.is_enforced() || space.settings.mode != Mode::Change {
         return None;
     }
@@ -161,7 +161,7 @@ fn changes_by_strangers(book: &Rulebook, space: &Space) -> Option<String> {
 
     let terms = outline(&space.whole_rules, &space.prefix);
     let is_guard = |(rule, term): (&Rule, _)| {
-        let accepts = Analysis::can_be_true(book, space, term, Write::ChangeByStranger);
+        let accepts = Analysis::can_be_true(rulebook, space, term, Write::ChangeByStranger);
         // The analysis does not follow the list of signers.
         !rule.is_for_forget() && (!accepts || rule.expression().contains("signers"))
     };

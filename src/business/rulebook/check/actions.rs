@@ -7,18 +7,18 @@ use super::shapes::{Analysis, Write};
 use super::types::simplify;
 use super::{Finding, Report};
 use crate::action::Action;
-use crate::book::Rulebook;
 use crate::error::suggestion;
 use crate::private::PrivateRule;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 const PRIVATE_BRANCH: &str = "reads another record or a total only for some private values, which \
     shows them to the member that the desk asks. Use that record at the start of when, or copy its \
     field into a computed one";
 
-pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
+pub(super) fn check(rulebook: &Rulebook, space: &Space, report: &mut Report) {
     for action in &space.actions {
-        if let Some(problem) = problem(book, space, action) {
+        if let Some(problem) = problem(rulebook, space, action) {
             let message = format!("the action {} {problem}", action.name);
             report
                 .problems
@@ -27,12 +27,12 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     }
 }
 
-fn problem(book: &Rulebook, space: &Space, action: &Action) -> Option<String> {
+fn problem(rulebook: &Rulebook, space: &Space, action: &Action) -> Option<String> {
     for party in &action.by {
         let name = &party.source;
-        if party.formula.is_none() && !book.members.contains(name) {
+        if party.formula.is_none() && !rulebook.members.contains(name) {
             let fields = space.fields.iter().map(|field| &field.name);
-            let advice = suggestion(name, fields.chain(&book.members).map(String::as_str));
+            let advice = suggestion(name, fields.chain(&rulebook.members).map(String::as_str));
             return Some(format!(
                 "is for '{name}', which is no field or company: {advice}"
             ));
@@ -42,7 +42,7 @@ fn problem(book: &Rulebook, space: &Space, action: &Action) -> Option<String> {
     let expressions = action.by.iter().chain(&action.when).chain(&action.due);
     let formulas = expressions.filter_map(|expression| expression.formula.as_ref());
     let steps = formulas.flat_map(|formula| outline(&formula.compiled, &space.prefix));
-    if has_private_step(book, space, steps.collect()) {
+    if has_private_step(rulebook, space, steps.collect()) {
         return Some(PRIVATE_BRANCH.into());
     }
 
@@ -60,11 +60,11 @@ fn problem(book: &Rulebook, space: &Space, action: &Action) -> Option<String> {
         let plain = outline(&condition.compiled, &space.prefix).pop()?;
         let simplified = simplify(space, &condition.compiled.rules()[0])?;
         let term = simplified.term.as_ref().unwrap_or(&plain);
-        if Analysis::can_be_true(book, space, term, Write::Change) {
+        if Analysis::can_be_true(rulebook, space, term, Write::Change) {
             continue;
         }
 
-        let doubts = Analysis::notes(book, space, &plain).doubts;
+        let doubts = Analysis::notes(rulebook, space, &plain).doubts;
         return Some(match simplified.doubts.first().or(doubts.first()) {
             Some(doubt) => format!("{problem}. It {doubt}"),
             None => problem.into(),

@@ -8,17 +8,17 @@ use consortium_rules::unstable::{Scalar, evaluate_first};
 use consortium_rules::{Case, Context, Example, Rule, Stored, names_signer};
 
 use super::{Finding, Report};
-use crate::book::Rulebook;
 use crate::derive::privacy::names_in;
 use crate::derive::rules::formula_message;
 use crate::derive::{Fields, Incomplete, Purpose, is_same};
 use crate::private::{Group, PrivateRule, PrivateWrite, View};
 use crate::read::{Step, TestCase, Values};
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
-pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
+pub(super) fn run(rulebook: &Rulebook, space: &Space, report: &mut Report) {
     for test in &space.cases {
-        match run_steps(book, test) {
+        match run_steps(rulebook, test) {
             Ok(()) => report.passed += 1,
             Err(reason) => {
                 let message = format!("case \"{}\": {reason}", test.name);
@@ -29,7 +29,7 @@ pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
     }
 
     // A rule about a total rejects the writes of other spaces.
-    let cases = book.spaces.iter().flat_map(|space| &space.cases);
+    let cases = rulebook.spaces.iter().flat_map(|space| &space.cases);
     let steps = cases.flat_map(|test| &test.steps);
     let concerns = |step: &&Step| {
         step.space == space.name || space.totals.iter().any(|total| total.source == step.space)
@@ -46,18 +46,18 @@ pub(super) fn run(book: &Rulebook, space: &Space, report: &mut Report) {
 
 /// The imagined ledger of one case.
 struct Ledger<'a> {
-    book: &'a Rulebook,
+    rulebook: &'a Rulebook,
     records: Values,
     /// When each record was written.
     times: BTreeMap<String, i64>,
 }
 
-fn run_steps(book: &Rulebook, test: &TestCase) -> Result<(), String> {
-    let mut records = book.case_state.clone();
+fn run_steps(rulebook: &Rulebook, test: &TestCase) -> Result<(), String> {
+    let mut records = rulebook.case_state.clone();
     records.extend(test.state.clone());
     let times = records.keys().map(|key| (key.clone(), test.now)).collect();
     let mut ledger = Ledger {
-        book,
+        rulebook,
         records,
         times,
     };
@@ -75,7 +75,7 @@ fn run_steps(book: &Rulebook, test: &TestCase) -> Result<(), String> {
 impl Ledger<'_> {
     /// Tries the write of `step`, and keeps it if it is accepted.
     fn take(&mut self, step: &Step) -> Result<(), String> {
-        let space = self.book.space(&step.space);
+        let space = self.rulebook.space(&step.space);
         let mut case = step.case.clone();
         let example = &mut case.example;
         if step.uses_state {
@@ -87,7 +87,7 @@ impl Ledger<'_> {
             example.new = Some(apply(space, example.old.as_deref(), set)?);
         }
 
-        let before = totals_of(self.book, &self.records);
+        let before = totals_of(self.rulebook, &self.records);
         example.state = self.records.clone();
         example.state.extend(before.clone());
         example.fallbacks = zero_totals();
@@ -109,7 +109,7 @@ impl Ledger<'_> {
         for key in before.into_keys() {
             example.changes.insert(key, None);
         }
-        for (key, total) in totals_of(self.book, &after) {
+        for (key, total) in totals_of(self.rulebook, &after) {
             example.changes.insert(key, Some(total));
         }
 
@@ -125,9 +125,10 @@ impl Ledger<'_> {
     /// Compares the fields and totals that `step` expects with those after it.
     fn check_expected(&self, step: &Step) -> Result<(), String> {
         for (key, expected) in &step.expected {
-            let (Some(space), Some(record)) =
-                (self.book.space_of(key.as_bytes()), self.records.get(key))
-            else {
+            let (Some(space), Some(record)) = (
+                self.rulebook.space_of(key.as_bytes()),
+                self.records.get(key),
+            ) else {
                 return Err(format!("expected the record {key}, but there is none"));
             };
 
@@ -154,14 +155,16 @@ impl Ledger<'_> {
 
     /// Returns the number that `source`, such as `stock["eur"]`, stands for in the record `key`.
     fn figure(&self, space: &Space, key: &str, source: &str) -> Result<String, String> {
-        let expanded = names_in(&self.book.spaces).expand(source, space, Purpose::Formula)?;
+        let expanded = names_in(&self.rulebook.spaces).expand(source, space, Purpose::Formula)?;
         let formula = PrivateRule::of_formula(space, "figure", &expanded.text)?;
 
         let mut example = Example::default();
         example.key = key.into();
         example.new = self.records.get(key).cloned();
         example.state = self.records.clone();
-        example.state.extend(totals_of(self.book, &self.records));
+        example
+            .state
+            .extend(totals_of(self.rulebook, &self.records));
         example.fallbacks = zero_totals();
 
         let steps = &mut example.steps();
@@ -199,9 +202,9 @@ fn apply(space: &Space, old: Option<&str>, set: &str) -> Result<String, String> 
 }
 
 /// Returns the entries of all totals over `records`.
-fn totals_of(book: &Rulebook, records: &Values) -> Values {
+fn totals_of(rulebook: &Rulebook, records: &Values) -> Values {
     let mut entries = Values::new();
-    for space in &book.spaces {
+    for space in &rulebook.spaces {
         let declared = space.totals.iter().map(|declared| &declared.total);
         for total in declared.chain(&space.kept_totals) {
             let records = records.iter();

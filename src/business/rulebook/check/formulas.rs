@@ -5,16 +5,16 @@ use consortium_rules::warnings::DROPS_REMAINDER;
 
 use super::tokens::{is_number, is_word, tokens};
 use super::{Finding, Report};
-use crate::book::Rulebook;
 use crate::derive::{Formula, Names};
 use crate::field::{Derivation, Field};
 use crate::kind::Form;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 /// The most decimal places of a field that does not limit them.
 const PLACES_UNLIMITED: usize = 38;
 
-pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
+pub(super) fn check(rulebook: &Rulebook, space: &Space, report: &mut Report) {
     for formula in &space.formulas {
         let field = space.field(&formula.field);
         let field = field.expect("a formula must have a field");
@@ -28,9 +28,9 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
         }
 
         let warnings = [
-            other_readers(book, field, formula),
-            missing_round(book, field, formula),
-            untested_optional(book, space, field),
+            other_readers(rulebook, field, formula),
+            missing_round(rulebook, field, formula),
+            untested_optional(rulebook, space, field),
         ];
         for warning in warnings.iter().flatten() {
             report
@@ -40,7 +40,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
     }
 }
 
-fn other_readers(book: &Rulebook, field: &Field, formula: &Formula) -> Option<String> {
+fn other_readers(rulebook: &Rulebook, field: &Field, formula: &Formula) -> Option<String> {
     let name = &field.name;
     if field.states_readers {
         let input = formula.discloses.as_ref()?;
@@ -51,7 +51,7 @@ fn other_readers(book: &Rulebook, field: &Field, formula: &Formula) -> Option<St
 
     // Another record calls its readers by its own fields, so only their number can be compared.
     let wider = formula.inputs.iter().find(|input| {
-        let declared = book.space(&input.space).field(&input.name);
+        let declared = rulebook.space(&input.space).field(&input.name);
         declared.is_some_and(|declared| declared.readers.len() > field.readers.len())
     })?;
     Some(format!(
@@ -62,7 +62,7 @@ fn other_readers(book: &Rulebook, field: &Field, formula: &Formula) -> Option<St
     ))
 }
 
-fn missing_round(book: &Rulebook, field: &Field, formula: &Formula) -> Option<String> {
+fn missing_round(rulebook: &Rulebook, field: &Field, formula: &Formula) -> Option<String> {
     let Some(Derivation::Computed(source)) = &field.derivation else {
         return None;
     };
@@ -70,7 +70,7 @@ fn missing_round(book: &Rulebook, field: &Field, formula: &Formula) -> Option<St
 
     let mut inputs = Vec::new();
     for input in &formula.inputs {
-        let Some(declared) = book.space(&input.space).field(&input.name) else {
+        let Some(declared) = rulebook.space(&input.space).field(&input.name) else {
             continue;
         };
         inputs.push(declared);
@@ -87,14 +87,14 @@ fn missing_round(book: &Rulebook, field: &Field, formula: &Formula) -> Option<St
     ))
 }
 
-fn untested_optional(book: &Rulebook, space: &Space, field: &Field) -> Option<String> {
+fn untested_optional(rulebook: &Rulebook, space: &Space, field: &Field) -> Option<String> {
     const OPERATORS: [&str; 9] = ["+", "-", "*", "/", "%", "<", "<=", ">", ">="];
 
     let Some(Derivation::Computed(source)) = &field.derivation else {
         return None;
     };
     let names = Names {
-        spaces: book.spaces(),
+        spaces: rulebook.spaces(),
         zone: "",
     };
     let uses = names.optional_uses(source, space);

@@ -19,7 +19,7 @@ use std::fmt;
 
 use consortium_confidential::PRIVATE;
 
-use crate::book::{Edition, Rulebook};
+use crate::rulebook::{Edition, Rulebook};
 use crate::space::Space;
 
 /// The result of [`Rulebook::check`]. Each list is in the order of the file's spaces.

@@ -5,21 +5,21 @@
 
 use consortium_rules::Term;
 
-use crate::book::Rulebook;
 use crate::field::Field;
 use crate::private::PrivateRule;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 /// Returns whether the rule `term` of `space` may look up a key that contains a private value.
-pub(super) fn has_private_key(book: &Rulebook, space: &Space, term: &Term) -> bool {
-    let mut search = Search::new(book, space);
+pub(super) fn has_private_key(rulebook: &Rulebook, space: &Space, term: &Term) -> bool {
+    let mut search = Search::new(rulebook, space);
     search.is_private(term, None);
     search.is_found
 }
 
 /// Returns whether a private value decides if `rule`, whose outline is `term`, looks a key up.
 pub(super) fn has_private_branch(
-    book: &Rulebook,
+    rulebook: &Rulebook,
     space: &Space,
     rule: &PrivateRule,
     term: &Term,
@@ -27,7 +27,7 @@ pub(super) fn has_private_branch(
     let mut branches = Branches {
         search: Search {
             is_derived: rule.is_derived,
-            ..Search::new(book, space)
+            ..Search::new(rulebook, space)
         },
         already_read: Vec::new(),
         is_found: false,
@@ -42,7 +42,7 @@ pub(super) fn has_private_branch(
 
 /// Returns whether a private value decides if an action looks a key up. It evaluates each of
 /// `steps` only if those before it have left it open.
-pub(super) fn has_private_step(book: &Rulebook, space: &Space, steps: Vec<Term>) -> bool {
+pub(super) fn has_private_step(rulebook: &Rulebook, space: &Space, steps: Vec<Term>) -> bool {
     let all = Term::And(steps);
 
     // An action has its own record already, from which it can take the time of the write.
@@ -51,7 +51,7 @@ pub(super) fn has_private_step(book: &Rulebook, space: &Space, steps: Vec<Term>)
         prefixes: vec![space.prefix.to_vec()],
     };
     let mut branches = Branches {
-        search: Search::new(book, space),
+        search: Search::new(rulebook, space),
         already_read: vec![&own_record],
         is_found: false,
     };
@@ -189,7 +189,7 @@ fn add_fixed_lookups<'a>(term: &'a Term, read: &mut Vec<&'a Term>) -> bool {
 }
 
 struct Search<'a> {
-    book: &'a Rulebook,
+    rulebook: &'a Rulebook,
     space: &'a Space,
     /// Whether the rule was generated from a formula, or from a rule about a total.
     is_derived: bool,
@@ -199,9 +199,9 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(book: &'a Rulebook, space: &'a Space) -> Self {
+    fn new(rulebook: &'a Rulebook, space: &'a Space) -> Self {
         Self {
-            book,
+            rulebook,
             space,
             is_derived: false,
             variables: Vec::new(),
@@ -234,7 +234,7 @@ impl<'a> Search<'a> {
                     let mut prefixes = prefixes.iter();
                     prefixes.any(|prefix| prefix.starts_with(own) || own.starts_with(prefix))
                 };
-                self.book.spaces().iter().any(|space| {
+                self.rulebook.spaces().iter().any(|space| {
                     let mut totals = space.totals.iter().filter(|total| total.is_private);
                     may_be_under(&space.prefix) && has_private(space)
                         || totals.any(|total| may_be_under(total.total.key_prefix().as_bytes()))

@@ -10,8 +10,8 @@ use consortium_rules::{Read, Rule, Term};
 
 use super::private_keys::has_private_branch;
 use super::shapes::{Analysis, Write};
-use crate::book::Rulebook;
 use crate::private::{Group, PrivateRule, is_key};
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 const NAMES_KEY: &str = "uses a private field, so it cannot name a key in signed(). Readers see \
@@ -37,7 +37,7 @@ const NO_COMMON_READER: &str = "uses private fields that have no reader in commo
 /// Returns the rest of a sentence that says why `rule` cannot be left to the readers. `term` is its
 /// outline, and it has these `reads` and names these `signers`.
 pub(super) fn why_uncheckable(
-    book: &Rulebook,
+    rulebook: &Rulebook,
     space: &Space,
     rule: &Rule,
     term: &Term,
@@ -47,7 +47,10 @@ pub(super) fn why_uncheckable(
     let mut private_rules = space.private_rules.iter();
     let private = private_rules.find(|private| private.expression == rule.expression())?;
 
-    for target in reads.iter().filter_map(|read| book.space_of(&read.prefix)) {
+    for target in reads
+        .iter()
+        .filter_map(|read| rulebook.space_of(&read.prefix))
+    {
         if target.settings.keep != Keep::default() || target.settings.is_forgettable {
             return Some(format!(
                 "is checked by the readers, but reads the space {}, which drops earlier versions \
@@ -56,7 +59,7 @@ pub(super) fn why_uncheckable(
             ));
         }
     }
-    if private.is_derived && has_private_branch(book, space, private, term) {
+    if private.is_derived && has_private_branch(rulebook, space, private, term) {
         return Some(PRIVATE_BRANCH_IN_FORMULA.into());
     }
     if !private.is_written {
@@ -69,23 +72,23 @@ pub(super) fn why_uncheckable(
     if rule.is_for_forget() {
         return Some(ABOUT_ERASURE.into());
     }
-    if let Some(field) = erasable_field(book, space, private) {
+    if let Some(field) = erasable_field(rulebook, space, private) {
         return Some(format!(
             "uses the erasable field {field}, so an erasure would hide its breach. Use a field \
              that is not erasable, or say what you need with the field's type"
         ));
     }
-    if lacks_common_reader(book, space, private) {
+    if lacks_common_reader(rulebook, space, private) {
         return Some(NO_COMMON_READER.into());
     }
-    if selects_deletions(book, space, term) {
+    if selects_deletions(rulebook, space, term) {
         return Some(ABOUT_DELETION.into());
     }
-    if has_private_branch(book, space, private, term) {
+    if has_private_branch(rulebook, space, private, term) {
         return Some(PRIVATE_BRANCH.into());
     }
 
-    let (total, field) = public_total_of(book, space, private)?;
+    let (total, field) = public_total_of(rulebook, space, private)?;
     Some(format!(
         "is checked only by the readers, so the members would count its breach in the total \
          {total}, which also uses {field}. Let that total add up a private field"
@@ -94,11 +97,11 @@ pub(super) fn why_uncheckable(
 
 /// Returns a total that the members keep, and one of its fields that `rule` restricts.
 fn public_total_of<'a>(
-    book: &'a Rulebook,
+    rulebook: &'a Rulebook,
     space: &Space,
     rule: &PrivateRule,
 ) -> Option<(&'a str, &'a str)> {
-    for total in book.totals() {
+    for total in rulebook.totals() {
         if total.is_private || total.source != space.name {
             continue;
         }
@@ -120,7 +123,11 @@ fn groups_read<'a>(target: &'a Space, rule: &'a PrivateRule) -> impl Iterator<It
     })
 }
 
-fn erasable_field<'a>(book: &Rulebook, space: &Space, rule: &'a PrivateRule) -> Option<&'a str> {
+fn erasable_field<'a>(
+    rulebook: &Rulebook,
+    space: &Space,
+    rule: &'a PrivateRule,
+) -> Option<&'a str> {
     let is_erasable =
         |space: &Space, name| space.field(name).is_some_and(|field| field.is_erasable);
 
@@ -128,7 +135,7 @@ fn erasable_field<'a>(book: &Rulebook, space: &Space, rule: &'a PrivateRule) -> 
     if let Some(name) = own.find(|name| is_erasable(space, name)) {
         return Some(name);
     }
-    book.spaces().iter().find_map(|target| {
+    rulebook.spaces().iter().find_map(|target| {
         let mut names = rule.fields_under(&target.prefix);
         names.find(|name| is_erasable(target, name))
     })
@@ -136,14 +143,14 @@ fn erasable_field<'a>(book: &Rulebook, space: &Space, rule: &'a PrivateRule) -> 
 
 /// Returns whether no reader is named for all private fields that `rule` uses. Only the records
 /// show whom another record's fields name, so readers check that case for each write.
-fn lacks_common_reader(book: &Rulebook, space: &Space, rule: &PrivateRule) -> bool {
+fn lacks_common_reader(rulebook: &Rulebook, space: &Space, rule: &PrivateRule) -> bool {
     let is_used = |group: &&Group| group.fields.iter().any(|name| rule.uses_field(name));
     let own = Vec::from_iter(space.groups.iter().filter(is_used));
     if have_no_common_reader(&own) {
         return true;
     }
 
-    let others = book.spaces().iter();
+    let others = rulebook.spaces().iter();
     let others = others.flat_map(|target| groups_read(target, rule));
     let mut fixed = Vec::from_iter(own.into_iter().chain(others));
     fixed.retain(|group| group.reader_fields.is_empty());
@@ -159,10 +166,10 @@ fn have_no_common_reader(groups: &[&Group]) -> bool {
 }
 
 /// Returns whether the rule `term` is meant to allow some deletions and to forbid others.
-fn selects_deletions(book: &Rulebook, space: &Space, term: &Term) -> bool {
+fn selects_deletions(rulebook: &Rulebook, space: &Space, term: &Term) -> bool {
     let negation = Term::Not(Box::new(term.clone()));
     space.is_deletable
         && space.settings.mode != Mode::Once
-        && Analysis::can_be_true(book, space, term, Write::Deletion)
-        && Analysis::can_be_true(book, space, &negation, Write::Deletion)
+        && Analysis::can_be_true(rulebook, space, term, Write::Deletion)
+        && Analysis::can_be_true(rulebook, space, &negation, Write::Deletion)
 }

@@ -10,14 +10,14 @@ use super::private_rules::why_uncheckable;
 use super::shapes::{Analysis, Notes, Write, can_sign};
 use super::types::simplify;
 use super::{Finding, Report};
-use crate::book::Rulebook;
 use crate::compile::RuleKind;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 const PRIVATE_KEY: &str = "builds a key from a private field, which the member that is asked for \
     that key would see. Use an ordinary field, or put the looked-up value into the rule";
 
-pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
+pub(super) fn check(rulebook: &Rulebook, space: &Space, report: &mut Report) {
     let set = &space.whole_rules;
     let mut reads = set.reads(&space.prefix);
     reads.retain(|read| !is_total_key(&read.prefix));
@@ -25,21 +25,21 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
 
     for (index, ((rule, signers), term)) in set.signers().zip(&terms).enumerate() {
         let reads = Vec::from_iter(reads.iter().filter(|read| read.rule == index));
-        let mut advice = read_warnings(book, space, rule, &reads);
-        let uncheckable = why_uncheckable(book, space, rule, term, &reads, &signers);
+        let mut advice = read_warnings(rulebook, space, rule, &reads);
+        let uncheckable = why_uncheckable(rulebook, space, rule, term, &reads, &signers);
         let about_rule = |what: &String| format!("rule \"{}\" {what}", rule.message());
         let Some(written) = index.checked_sub(space.generated_count()) else {
             let finding = |warning: &String| Finding::new(space, space.line, warning);
             report.warnings.extend(advice.iter().map(finding));
-            let problem = formula_problem(book, space, index);
+            let problem = formula_problem(rulebook, space, index);
             let problem = problem.or(uncheckable.as_ref().map(about_rule));
             report.problems.extend(problem.iter().map(finding));
             continue;
         };
 
         let line = space.rule_lines[written];
-        let mut notes = Analysis::notes(book, space, term);
-        if has_private_key(book, space, term) {
+        let mut notes = Analysis::notes(rulebook, space, term);
+        if has_private_key(rulebook, space, term) {
             notes.mistakes.push(PRIVATE_KEY.into());
         }
         notes.mistakes.extend(uncheckable);
@@ -47,7 +47,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
             notes.mistakes.push(warnings::DROPS_REMAINDER.into());
         }
         notes.mistakes.extend(group_as_signer(space, &signers));
-        notes.doubts.extend(signer_doubts(book, &signers));
+        notes.doubts.extend(signer_doubts(rulebook, &signers));
         let simplified = simplify(space, rule);
         let mistakes = simplified.iter().flat_map(|found| &found.mistakes);
         notes.mistakes.extend(mistakes.cloned());
@@ -59,7 +59,7 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
 
         let replaced = simplified.as_ref().and_then(|found| found.term.as_ref());
         let term = replaced.unwrap_or(term);
-        if let Some(problem) = problem(book, space, rule, term, &notes) {
+        if let Some(problem) = problem(rulebook, space, rule, term, &notes) {
             let problem = Finding::new(space, line, &about_rule(&problem));
             report.problems.push(problem);
             continue;
@@ -76,14 +76,14 @@ pub(super) fn check(book: &Rulebook, space: &Space, report: &mut Report) {
 }
 
 /// Returns why the generated rule at `index` cannot work, if it checks a computed field.
-fn formula_problem(book: &Rulebook, space: &Space, index: usize) -> Option<String> {
+fn formula_problem(rulebook: &Rulebook, space: &Space, index: usize) -> Option<String> {
     let generated = &space.generated[index];
     let (RuleKind::Derived, Some(field)) = (generated.kind, &generated.field) else {
         return None;
     };
 
     let simplified = simplify(space, &space.whole_rules.rules()[index])?;
-    if Analysis::can_be_true(book, space, &simplified.term?, Write::Creation) {
+    if Analysis::can_be_true(rulebook, space, &simplified.term?, Write::Creation) {
         return None;
     }
     Some(format!(
@@ -94,7 +94,7 @@ fn formula_problem(book: &Rulebook, space: &Space, index: usize) -> Option<Strin
 
 /// Returns the rest of a sentence that says why the rule cannot work.
 fn problem(
-    book: &Rulebook,
+    rulebook: &Rulebook,
     space: &Space,
     rule: &Rule,
     term: &Term,
@@ -105,7 +105,7 @@ fn problem(
     }
 
     // A rule about erasure that is never true forbids it, which is a proper use.
-    let can_accept = |write| Analysis::can_be_true(book, space, term, write);
+    let can_accept = |write| Analysis::can_be_true(rulebook, space, term, write);
     if rule.is_for_forget() || can_accept(Write::Creation) {
         return None;
     }
@@ -129,14 +129,14 @@ fn group_as_signer(space: &Space, names: &[&str]) -> Option<String> {
     ))
 }
 
-fn signer_doubts(book: &Rulebook, names: &[&str]) -> Vec<String> {
+fn signer_doubts(rulebook: &Rulebook, names: &[&str]) -> Vec<String> {
     let mut doubts = Vec::new();
     for name in names {
         let who = name.parse::<Who>().ok();
         let member = who.as_ref().and_then(Who::member);
         if !can_sign(name) {
             doubts.push(format!("names the signer \"{name}\", which nobody can be"));
-        } else if member.is_some_and(|member| !book.members.contains(member)) {
+        } else if member.is_some_and(|member| !rulebook.members.contains(member)) {
             doubts.push(format!(
                 "names the signer \"{name}\", which appears nowhere else in the file. Check its \
                  spelling, or add the company to members"
@@ -146,11 +146,11 @@ fn signer_doubts(book: &Rulebook, names: &[&str]) -> Vec<String> {
     doubts
 }
 
-fn read_warnings(book: &Rulebook, space: &Space, rule: &Rule, reads: &[&Read]) -> Vec<String> {
+fn read_warnings(rulebook: &Rulebook, space: &Space, rule: &Rule, reads: &[&Read]) -> Vec<String> {
     let mut found = Vec::new();
     let mut uses_hidden_name = space.hides_keys && rule.uses_key_name();
     for read in reads {
-        let target = book.space_of(&read.prefix);
+        let target = rulebook.space_of(&read.prefix);
         let protection = target.map(|target| Protection {
             is_open: target.settings.writers.contains(&Who::Everybody)
                 && target.writer_fields.is_empty(),

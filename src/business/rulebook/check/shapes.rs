@@ -16,10 +16,10 @@ use consortium_rules::Term;
 use toml_edit::Datetime;
 
 use super::access::can_exist;
-use crate::book::Rulebook;
 use crate::error::suggestion;
 use crate::field::{Field, Kind};
 use crate::kind::Form;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 /// A longer list of shapes is replaced by [`Shape::Any`], which bounds the work for a hostile rule.
@@ -78,7 +78,7 @@ pub(super) struct Notes {
 }
 
 pub(super) struct Analysis<'a> {
-    book: &'a Rulebook,
+    rulebook: &'a Rulebook,
     space: &'a Space,
     write: Write,
     variables: Vec<Shapes<'a>>,
@@ -92,24 +92,24 @@ pub(super) struct Analysis<'a> {
 impl<'a> Analysis<'a> {
     /// Returns false only if `rule` rejects every such write.
     pub(super) fn can_be_true(
-        book: &'a Rulebook,
+        rulebook: &'a Rulebook,
         space: &'a Space,
         rule: &'a Term,
         write: Write,
     ) -> bool {
-        can_be(true, &Self::new(book, space, write).shapes(rule))
+        can_be(true, &Self::new(rulebook, space, write).shapes(rule))
     }
 
-    pub(super) fn notes(book: &'a Rulebook, space: &'a Space, rule: &'a Term) -> Notes {
-        let mut analysis = Self::new(book, space, Write::Any);
+    pub(super) fn notes(rulebook: &'a Rulebook, space: &'a Space, rule: &'a Term) -> Notes {
+        let mut analysis = Self::new(rulebook, space, Write::Any);
         analysis.shapes(rule);
         analysis.notes.doubts.dedup();
         analysis.notes
     }
 
-    fn new(book: &'a Rulebook, space: &'a Space, write: Write) -> Self {
+    fn new(rulebook: &'a Rulebook, space: &'a Space, write: Write) -> Self {
         Self {
-            book,
+            rulebook,
             space,
             write,
             variables: Vec::new(),
@@ -250,7 +250,7 @@ impl<'a> Analysis<'a> {
     fn declared(&self, field: &'a Field, is_stored: bool) -> Shapes<'a> {
         let exactly = |text: &'a String| Shape::Text(Some(text));
         let mut shapes = match Form::of(&field.kind) {
-            _ if field.kind == Kind::Member => match field.companies.list(&self.book.members) {
+            _ if field.kind == Kind::Member => match field.companies.list(&self.rulebook.members) {
                 Some(companies) => companies.iter().map(exactly).collect(),
                 None => vec![Shape::Text(None)],
             },
@@ -455,7 +455,7 @@ impl<'a> Analysis<'a> {
 
         let mut shapes = vec![Shape::Null];
         for prefix in prefixes {
-            let space = self.book.space_of(prefix);
+            let space = self.rulebook.space_of(prefix);
             shapes.push(space.map_or(Shape::Any, |space| value_of(space, true)));
         }
         shapes

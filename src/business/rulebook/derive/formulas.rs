@@ -7,10 +7,10 @@ use consortium_records::unstable::{Measure, Total};
 
 use super::Flaw;
 use super::names::{Expanded, Input, Names, Purpose};
-use crate::book::Rulebook;
 use crate::compile::literal;
 use crate::field::{Derivation, Field, Kind};
 use crate::private::PrivateRule;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 /// The formula or default of one derived field.

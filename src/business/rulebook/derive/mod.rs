@@ -26,7 +26,7 @@ pub use self::complete::{Completed, Incomplete};
 pub(crate) use self::complete::{Fields, is_same};
 pub(crate) use self::formulas::Formula;
 pub(crate) use self::names::{Input, Names, Purpose};
-use crate::book::Rulebook;
+use crate::rulebook::Rulebook;
 use crate::space::Space;
 
 /// The sum or the count of the records that refer to a record.

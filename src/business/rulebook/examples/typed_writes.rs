@@ -210,8 +210,8 @@ fn costliest_block(has_updates: bool, has_slow_rules: bool) -> Vec<Signed> {
 
 fn main() {
     let mut ledger = Ledger(Records::new());
-    let book = Rulebook::parse(RULEBOOK).expect("the rulebook is valid");
-    let typed = book.space_of(b"packs/").expect("it declares the packs");
+    let rulebook = Rulebook::parse(RULEBOOK).expect("the rulebook is valid");
+    let typed = rulebook.space_of(b"packs/").expect("it declares the packs");
     let rules = typed.rule_set.rules().iter().map(|rule| rule.expression());
     ledger.create_space("packs/", &Vec::from_iter(rules));
     ledger.create_space("slow/", &[SLOW_RULE]);

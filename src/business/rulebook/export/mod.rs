@@ -13,9 +13,9 @@ use consortium_records::SpaceTerms;
 use consortium_rules::{RuleSet, is_deceptive};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
-use crate::book::{Edition, Rulebook};
 use crate::error::Error;
 use crate::read::{default_prefix, normalized};
+use crate::rulebook::{Edition, Rulebook};
 use crate::space::{Space, owners};
 
 /// No rulebook can describe the spaces.
@@ -92,8 +92,8 @@ pub fn export(previous: &str, spaces: &[SpaceTerms]) -> Result<String, ExportErr
     Ok(document.to_string())
 }
 
-fn declared<'a>(book: &'a Rulebook, terms: &SpaceTerms) -> Option<&'a Space> {
-    let space = book.space_of(&terms.prefix);
+fn declared<'a>(rulebook: &'a Rulebook, terms: &SpaceTerms) -> Option<&'a Space> {
+    let space = rulebook.space_of(&terms.prefix);
     space.filter(|space| space.prefix == terms.prefix)
 }
 

@@ -110,8 +110,8 @@ mod tests {
                 fields.total = {{ type = 'integer', readers = ['alice'] }}
                 fields.note = {{ type = 'text', readers = ['alice'], erasable = true }}"
             );
-            let book = Rulebook::parse(&text).expect(rule);
-            let private = book.spaces()[0].private_rules.last().expect(rule);
+            let rulebook = Rulebook::parse(&text).expect(rule);
+            let private = rulebook.spaces()[0].private_rules.last().expect(rule);
 
             let write = PrivateWrite {
                 key: "invoices/1".into(),
@@ -147,8 +147,8 @@ mod tests {
         );
         assert!(report.problems[1].message.contains("cannot name a key"));
 
-        let book = Rulebook::parse(&text).expect("a valid rulebook");
-        let space = book.space_of(b"invoices/1").expect("a space");
+        let rulebook = Rulebook::parse(&text).expect("a valid rulebook");
+        let space = rulebook.space_of(b"invoices/1").expect("a space");
         let write = PrivateWrite {
             key: "invoices/1".into(),
             old: View::Absent,

@@ -7,11 +7,11 @@ use consortium_records::unstable::TOTALS_MAX;
 use super::cases::json;
 use super::item::{Item, Table};
 use super::{figures, rules, totals, writers};
-use crate::book::Edition;
 use crate::derive::privacy::infer_readers;
 use crate::derive::{Flaw, Names};
 use crate::error::Error;
 use crate::field::{Derivation, Field, Kind};
+use crate::rulebook::Edition;
 use crate::space::Space;
 
 /// The settings of a field that this module reads.

@@ -30,11 +30,11 @@ pub(crate) use self::cases::{Step, TestCase, Values};
 pub(crate) use self::companies::Groups;
 use self::item::{Item, Table};
 pub(crate) use self::settings::{MODES, NAME_BYTES_MAX, UNITS, default_prefix};
-use crate::book::Edition;
-use crate::book::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 use crate::compile::Compiler;
 use crate::derive::Names;
 use crate::error::Error;
+use crate::rulebook::Edition;
+use crate::rulebook::{COMPILED_BYTES_MAX, Rulebook, SPACES_MAX, TEXT_BYTES_MAX};
 use crate::space::Space;
 
 /// The most writes in the test cases of a file. Each can cost as much as an operation.

@@ -5,12 +5,12 @@ use consortium_records::{Keep, Mode, PRIVATE_FIELDS_MARK, WRITERS_MAX, Who};
 use consortium_rules::{FieldUses, Record, Revision, RuleSet};
 
 use super::item::Item;
-use crate::book::Edition;
 use crate::compile::{Compiler, Generated, RuleKind};
 use crate::derive::SpaceTotal;
 use crate::error::{Error, suggestion};
 use crate::field::{Field, Kind};
 use crate::private::{Group, Needs, PrivateRule, compile};
+use crate::rulebook::Edition;
 use crate::space::Space;
 
 /// Takes the rules that need a private field out of the `rule_set` of `space`, which `item`

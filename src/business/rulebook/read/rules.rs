@@ -6,12 +6,12 @@ use consortium_rules::{LARGE_RULES_MAX, Revision, RuleSet};
 use super::item::{Item, Table};
 use super::private;
 use super::writers;
-use crate::book::Edition;
 use crate::compile::{Compiler, Generated, is_in_key, no_deletion};
 use crate::derive::Names;
 use crate::derive::rules::Limit;
 use crate::error::Error;
 use crate::field::{Derivation, Field, Kind};
+use crate::rulebook::Edition;
 use crate::space::Space;
 
 impl<'a> Compiler<'a> {

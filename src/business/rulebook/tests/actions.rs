@@ -170,11 +170,11 @@ fn a_deadline_is_a_time_or_the_end_of_a_day_in_the_time_zone() {
         ("addDays(date(written), 5)", "", "2027-06-07T22:59:59Z"),
         ("written + duration(\"2h\")", "", "2027-06-02T01:30:00Z"),
     ] {
-        let book = parse(&with_action(&format!("asks = ['day'], due = '{due}'")));
-        assert_eq!(book.check().problems, []);
+        let rulebook = parse(&with_action(&format!("asks = ['day'], due = '{due}'")));
+        assert_eq!(rulebook.check().problems, []);
 
         let job = record("jobs/1", &format!(r#"{{"worker":"b","day":"{day}"}}"#));
-        let found = book.space("jobs").actions[0].availability("b", &job);
+        let found = rulebook.space("jobs").actions[0].availability("b", &job);
         let Ok(Availability::Open(Some(deadline))) = found else {
             panic!("{due}: {found:?}");
         };
@@ -184,8 +184,8 @@ fn a_deadline_is_a_time_or_the_end_of_a_day_in_the_time_zone() {
 
 #[test]
 fn only_the_payer_is_asked_to_certify_and_only_until_a_later_certificate() {
-    let book = parse(CONSTRUCTION);
-    let certify = &book.space("applications").actions[0];
+    let rulebook = parse(CONSTRUCTION);
+    let certify = &rulebook.space("applications").actions[0];
     assert!(certify.is_task);
     assert_eq!(certify.reference.as_deref(), Some("application"));
     assert_eq!(
@@ -199,7 +199,8 @@ fn only_the_payer_is_asked_to_certify_and_only_until_a_later_certificate() {
         [(&vec!["order".to_owned()], "answered".into())]
     );
     assert!(
-        book.space("orders")
+        rulebook
+            .space("orders")
             .actions
             .iter()
             .all(|action| !action.is_task)

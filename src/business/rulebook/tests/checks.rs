@@ -70,13 +70,13 @@ fn a_rule_that_no_write_could_meet_is_refused() {
 
 /// Returns whether the evaluator accepts a typical new entry under `rule`.
 fn accepts_an_entry(rule: &str) -> bool {
-    let book = parse(&with_space(&format!("{FIELDS}\nrules.r = '''{rule}'''")));
+    let rulebook = parse(&with_space(&format!("{FIELDS}\nrules.r = '''{rule}'''")));
     let mut write = Example::default();
     write.key = "s/2".into();
     write.new = Some(r#"{"status":"due","n":2,"due":"2028-02-29","items":[]}"#.into());
 
     let mut steps = write.steps();
-    let rules = &book.spaces()[0].rule_set;
+    let rules = &rulebook.spaces()[0].rule_set;
     let checked = rules.check(&mut write, &mut steps, &mut Scratch::default());
     checked.is_ok()
 }
@@ -319,7 +319,7 @@ fn a_rule_that_accepts_a_new_entry_is_never_refused() {
         let operands = shape.replacen('$', &expression(rng, 2), 1);
         let rule = operands.replacen('$', &expression(rng, 2), 1);
         let space = with_space(&format!("{FIELDS}\nrules.r = \"{rule}\""));
-        let book = parse(&format!("edition = 2\n{space}"));
+        let rulebook = parse(&format!("edition = 2\n{space}"));
 
         let accepts = |(index, value): (usize, &&str)| {
             let mut write = Example::default();
@@ -330,11 +330,11 @@ fn a_rule_that_accepts_a_new_entry_is_never_refused() {
                 .state
                 .extend((index > 0).then(|| ("s/1".into(), values[1].into())));
             let mut steps = write.steps();
-            let rules = &book.spaces()[0].rule_set;
+            let rules = &rulebook.spaces()[0].rule_set;
             let checked = rules.check(&mut write, &mut steps, &mut Scratch::default());
             checked.is_ok()
         };
-        let problems = book.check().problems;
+        let problems = rulebook.check().problems;
         refused_count += problems.len();
         if values.iter().enumerate().any(accepts) {
             accepting_count += 1;

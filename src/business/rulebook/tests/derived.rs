@@ -36,12 +36,12 @@ fn assert_passes(text: &str) {
 
 #[test]
 fn the_building_project_passes_its_check_and_a_certificate_has_two_inputs() {
-    let book = parse(CONSTRUCTION);
-    let report = book.check();
+    let rulebook = parse(CONSTRUCTION);
+    let report = rulebook.check();
     assert!(report.is_ok() && report.passed == 2, "{report:#?}");
     assert_eq!(report.warnings, []);
 
-    let certificates = book.space("certificates");
+    let certificates = rulebook.space("certificates");
     let inputs = certificates
         .fields
         .iter()
@@ -57,7 +57,7 @@ fn the_building_project_passes_its_check_and_a_certificate_has_two_inputs() {
     }
     assert!(!certificates.field("final_date").unwrap().is_private());
 
-    let totals = book.space("orders").totals.iter();
+    let totals = rulebook.space("orders").totals.iter();
     let public = Vec::from_iter(totals.filter(|total| !total.is_private));
     let names = Vec::from_iter(public.iter().map(|total| total.name.as_str()));
     assert_eq!(names, ["answered", "open_defects"]);
@@ -96,9 +96,9 @@ fn a_computed_field_has_only_the_readers_of_all_its_inputs() {
             &["b"],
         ),
     ] {
-        let book = parse(&with_orders(rest));
+        let rulebook = parse(&with_orders(rest));
         assert_eq!(
-            book.space("s").field("x").unwrap().readers,
+            rulebook.space("s").field("x").unwrap().readers,
             readers,
             "{rest}"
         );
@@ -108,11 +108,11 @@ fn a_computed_field_has_only_the_readers_of_all_its_inputs() {
 #[test]
 fn further_readers_must_be_stated_and_get_a_warning() {
     for stated in ["readers = ['c']", "public = true"] {
-        let book = parse(&with_orders(&format!(
+        let rulebook = parse(&with_orders(&format!(
             "fields.own = {{ type = 'integer', readers = ['b'] }}
             fields.x = {{ type = 'integer', computed = 'order.price', {stated} }}"
         )));
-        let mut warnings = book.check().warnings.into_iter();
+        let mut warnings = rulebook.check().warnings.into_iter();
         assert!(
             warnings.any(|found| found.message.contains("from order.price")),
             "{stated}"
@@ -132,13 +132,13 @@ fn a_missing_round_and_a_dropped_reader_get_a_warning() {
         ("net * rate > 1 ? net * 2.0 : net * rate * 10", None),
         ("order.price", Some("only b can read x")),
     ] {
-        let book = parse(&with_orders(&format!(
+        let rulebook = parse(&with_orders(&format!(
             "fields.net = {{ type = 'decimal', places = 2 }}
             fields.rate = {{ type = 'decimal', places = 1 }}
             fields.rows.lines.kilos = {{ type = 'decimal', places = 3 }}
             fields.x = {{ type = 'decimal', places = 2, computed = '{formula}' }}"
         )));
-        let warnings = book.check().warnings;
+        let warnings = rulebook.check().warnings;
         assert_eq!(warnings.len(), usize::from(warning.is_some()), "{formula}");
         if let Some(part) = warning {
             assert!(warnings[0].message.contains(part), "{warnings:?}");
@@ -148,8 +148,8 @@ fn a_missing_round_and_a_dropped_reader_get_a_warning() {
 
 #[test]
 fn a_stated_reference_settles_only_the_copies_of_fixed_fields() {
-    let book = parse(&with_orders("writers = ['order.payer', 'order.holder']"));
-    let space = book.space("s");
+    let rulebook = parse(&with_orders("writers = ['order.payer', 'order.holder']"));
+    let space = rulebook.space("s");
     assert!(space.settled_fields(|_| false).is_empty());
     let settled = space.settled_fields(|name| name == "order");
     assert_eq!(Vec::from_iter(settled), ["order", "payer"]);
@@ -362,12 +362,12 @@ fn an_amount_that_does_not_fit_is_unknown_instead_of_zero() {
         (true, r#""x":null"#, Some(0)),
         (true, r#""x":1e30"#, None),
     ] {
-        let book = parse(&with_orders(&format!(
+        let rulebook = parse(&with_orders(&format!(
             "fields.x = {{ type = 'decimal', places = 1, optional = {is_optional} }}
             [spaces.orders.totals]
             t.sum = 's.x'"
         )));
-        let total = &book.space("orders").totals[0];
+        let total = &rulebook.space("orders").totals[0];
         let record = format!(r#"{{"order":"A",{fields}}}"#);
         let share = crate::unstable::share_in(total, b"s/1", record.as_bytes());
         assert_eq!(share, expected, "{record}");
@@ -477,7 +477,7 @@ fn a_failed_step_or_expectation_fails_its_case() {
 /// The expected figure is worked out in whole pence, without the evaluator.
 #[test]
 fn every_completed_record_meets_its_rules() {
-    let book = parse(
+    let rulebook = parse(
         "edition = 2
         [spaces.s]
         owner = 'a'
@@ -488,7 +488,7 @@ fn every_completed_record_meets_its_rules() {
         places = 2
         computed = 'round(gross * percent / 100, 2)'",
     );
-    let space = book.space("s");
+    let space = rulebook.space("s");
     let view = |json: String| View::Value {
         json: json.into(),
         hidden: [].into(),

@@ -25,8 +25,8 @@ fn allows(message: &str, old: Option<&str>, new: Option<&str>, signer: &str) -> 
     example.new = new.map(str::to_owned);
     example.signers = vec![signer.into()];
 
-    let book = parse(&second(INVOICES));
-    let rules = &book.spaces()[0].rule_set;
+    let rulebook = parse(&second(INVOICES));
+    let rules = &rulebook.spaces()[0].rule_set;
     let index = rules
         .rules()
         .iter()
@@ -107,9 +107,9 @@ fn the_declarations_have_the_public_fields_and_the_spaces_for_documents() {
     assert_eq!(parse(INVOICES).declarations(), None);
     assert!(parse(INVOICES).members().contains("seller"));
 
-    let book = parse(&second(INVOICES));
-    assert!(!book.members().contains("seller"));
-    let declared = book.declarations().expect("edition 2");
+    let rulebook = parse(&second(INVOICES));
+    assert!(!rulebook.members().contains("seller"));
+    let declared = rulebook.declarations().expect("edition 2");
     assert_eq!(
         Vec::from_iter(declared.prefixes()),
         ["alice/_documents/s/", "s/"]

@@ -47,8 +47,8 @@ fn moving(day: &str, quantity: u32) -> String {
 }
 
 /// Returns the figures of the account A, which opens with 10 pallets and hands over 1, 2 and 4.
-fn figures(book: &Rulebook, month: Option<&str>, unknown: &str) -> String {
-    let space = book.space("accounts");
+fn figures(rulebook: &Rulebook, month: Option<&str>, unknown: &str) -> String {
+    let space = rulebook.space("accounts");
     let records = [
         (
             "openings/1",
@@ -84,7 +84,7 @@ fn figures(book: &Rulebook, month: Option<&str>, unknown: &str) -> String {
 
 #[test]
 fn a_reader_gets_each_cell_now_or_up_to_a_month_and_none_that_lacks_an_input() {
-    let book = parse(POOL);
+    let rulebook = parse(POOL);
     for (month, unknown, expected) in [
         (
             None,
@@ -112,10 +112,10 @@ fn a_reader_gets_each_cell_now_or_up_to_a_month_and_none_that_lacks_an_input() {
             "opening.eur=10 sent.eur=7 balance.eur=3",
         ),
     ] {
-        assert_eq!(figures(&book, month, unknown), expected, "{month:?}");
+        assert_eq!(figures(&rulebook, month, unknown), expected, "{month:?}");
     }
 
-    let space = book.space("accounts");
+    let space = rulebook.space("accounts");
     assert_eq!(
         space.columns,
         ["overdraft", "balance.eur", "balance.crate", "due"]
@@ -136,9 +136,9 @@ fn a_formula_has_no_month_if_a_later_write_could_change_it() {
     assert!(!figures(&parse(POOL), Some("2026-12"), "").contains("available"));
 
     let text = POOL.replace("fees + fees", "sent - fees");
-    let book = parse(&text);
-    assert!(figures(&book, None, "").ends_with("due.eur=6.25"));
-    assert!(!figures(&book, Some("2026-12"), "").contains("due"));
+    let rulebook = parse(&text);
+    assert!(figures(&rulebook, None, "").ends_with("due.eur=6.25"));
+    assert!(!figures(&rulebook, Some("2026-12"), "").contains("due"));
 
     let text = text.replace("available[k]", r#"due[k].upToMonth("2026-12")"#);
     let error = Rulebook::parse(&text).unwrap_err().to_string();
@@ -148,13 +148,13 @@ fn a_formula_has_no_month_if_a_later_write_could_change_it() {
 #[test]
 fn a_formula_that_divides_by_zero_is_left_out_instead_of_being_unknown() {
     let average = "round(fees / (overdraft - 5), 2)";
-    let book = parse(&POOL.replace("fees + fees", average));
-    assert!(figures(&book, None, "").ends_with("fees=0.75"));
-    assert!(figures(&book, None, "fees").ends_with("fees= due="));
+    let rulebook = parse(&POOL.replace("fees + fees", average));
+    assert!(figures(&rulebook, None, "").ends_with("fees=0.75"));
+    assert!(figures(&rulebook, None, "fees").ends_with("fees= due="));
 
     let guarded = format!("overdraft == 5 ? 0 : {average}");
-    let book = parse(&POOL.replace("fees + fees", &guarded));
-    assert!(figures(&book, None, "").ends_with("due=0"));
+    let rulebook = parse(&POOL.replace("fees + fees", &guarded));
+    assert!(figures(&rulebook, None, "").ends_with("due=0"));
 }
 
 #[test]
@@ -216,10 +216,10 @@ fn a_formula_uses_only_the_numbers_of_its_own_record() {
 
 #[test]
 fn a_write_changes_the_figures_of_the_records_that_it_always_refers_to() {
-    let book = parse(POOL);
+    let rulebook = parse(POOL);
     let changed = |key: &str, record: Option<&str>| {
-        let space = book.space("accounts");
-        let keys = book.figures_changed_by(space, key.as_bytes(), record.map(str::as_bytes))?;
+        let space = rulebook.space("accounts");
+        let keys = rulebook.figures_changed_by(space, key.as_bytes(), record.map(str::as_bytes))?;
         Some(Vec::from_iter(keys))
     };
 

@@ -93,22 +93,22 @@ const INCONSISTENT: [(&str, usize, &str); 19] = [
 
 #[test]
 fn the_settings_have_their_defaults_and_their_meanings() {
-    let book = parse(EVERYTHING);
+    let rulebook = parse(EVERYTHING);
     let who = |name: &str| name.parse::<Who>().unwrap();
-    let [orders, invoices, prices, log] = book.spaces() else {
+    let [orders, invoices, prices, log] = rulebook.spaces() else {
         panic!("four spaces");
     };
 
-    assert_eq!(book.title(), Some("Every setting and every type"));
+    assert_eq!(rulebook.title(), Some("Every setting and every type"));
     assert_eq!(
-        Vec::from_iter(book.members()),
+        Vec::from_iter(rulebook.members()),
         ["auditor", "buyer", "seller"]
     );
     assert_eq!(
-        book.space_of(b"seller/invoices/1").unwrap().name,
+        rulebook.space_of(b"seller/invoices/1").unwrap().name,
         "invoices"
     );
-    assert!(book.space_of(b"seller/").is_none());
+    assert!(rulebook.space_of(b"seller/").is_none());
 
     assert_eq!(orders.owner, who("buyer,seller"));
     assert_eq!(
@@ -214,7 +214,7 @@ fn a_damaged_file_is_checked_or_rejected_at_one_of_its_lines() {
 
         let text = damaged.concat();
         match Rulebook::parse(&text) {
-            Ok(book) => drop(book.check()),
+            Ok(rulebook) => drop(rulebook.check()),
             Err(error) => assert!(error.line <= text.split('\n').count(), "{error}"),
         }
     }

@@ -17,8 +17,8 @@ fn text(setting: &str) -> String {
 
 #[test]
 fn a_record_is_finished_if_each_field_has_one_of_its_values() {
-    let book = parse(&text("{ status = ['paid', 'void'], booked = true }"));
-    let finished = book.spaces[0].finished.as_ref().unwrap();
+    let rulebook = parse(&text("{ status = ['paid', 'void'], booked = true }"));
+    let finished = rulebook.spaces[0].finished.as_ref().unwrap();
     let words = r#"status is "paid" or "void", and booked is true"#;
     assert_eq!(finished.to_string(), words);
 

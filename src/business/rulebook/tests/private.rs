@@ -249,8 +249,8 @@ fn fifty_companies_and_eighteen_spaces_fit_into_one_rulebook() {
         writeln!(text, "{space}").expect("writing to a String must not fail");
     }
 
-    let book = parse(&text);
-    assert_eq!(book.spaces().len(), 18);
+    let rulebook = parse(&text);
+    assert_eq!(rulebook.spaces().len(), 18);
     assert_eq!(super::checked(&text).problems, []);
 }
 

@@ -30,8 +30,8 @@ fn a_space_is_its_owners_own_only_if_nobody_else_has_a_stake_in_it() {
             false,
         ),
     ] {
-        let book = with_notes(&settings);
-        assert_eq!(book.is_own(&book.spaces()[0]), is_own, "{settings}");
+        let rulebook = with_notes(&settings);
+        assert_eq!(rulebook.is_own(&rulebook.spaces()[0]), is_own, "{settings}");
     }
 }
 
@@ -40,8 +40,8 @@ fn references_are_counted_from_format_7_if_their_target_can_be_deleted() {
     const INVOICES: &str = "[spaces.invoices]\nowner = 'bob'\nfields.note.refers_to = 'notes'\n\
                             fields.items.lines.note.refers_to = 'notes'";
     let paths = |settings: &str, format| {
-        let book = with_notes(&format!("{settings}\n{INVOICES}"));
-        let declarations = book.declarations_for(LedgerRules::new(format, 0));
+        let rulebook = with_notes(&format!("{settings}\n{INVOICES}"));
+        let declarations = rulebook.declarations_for(LedgerRules::new(format, 0));
         let declarations = declarations.expect("edition 2");
         assert_eq!(declarations.first_format(), format);
 
@@ -76,8 +76,8 @@ fn documents_are_erasable_only_if_all_of_them_are_declared_so() {
         (vec![PUBLIC, PRIVATE], true),
         (vec![LASTING, "forgettable = true"], true),
     ] {
-        let book = with_notes(&fields.concat());
-        let notes = &book.spaces()[0];
+        let rulebook = with_notes(&fields.concat());
+        let notes = &rulebook.spaces()[0];
         assert_eq!(notes.has_erasable_documents(), is_erasable, "{fields:?}");
     }
 

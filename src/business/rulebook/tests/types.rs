@@ -31,9 +31,9 @@ fn outcome(space: &Space, mut write: Example) -> Result<u64, String> {
 /// Never change the expected rules. Approvers with different releases must compute the same bytes.
 #[test]
 fn the_compiled_rules_are_frozen() {
-    let book = parse(EVERYTHING);
+    let rulebook = parse(EVERYTHING);
     let listed = |space: &Space| format!("[{}]\n{}", space.name, space.rule_set.to_file());
-    let compiled = String::from_iter(book.spaces().iter().map(listed));
+    let compiled = String::from_iter(rulebook.spaces().iter().map(listed));
     let expected = include_str!("everything.rules");
     for (line, expected) in compiled.lines().zip(expected.lines()) {
         assert_eq!(line, expected);
@@ -210,8 +210,8 @@ fn two_records_never_share_a_key() {
 
 #[test]
 fn a_reference_is_looked_up_only_when_it_is_new_and_a_hand_over_is_cheap() {
-    let book = parse(PACKS);
-    let packs = &book.spaces()[1];
+    let rulebook = parse(PACKS);
+    let packs = &rulebook.spaces()[1];
     let key = "packs/B2027-014/00012345";
     let pack = |holder: &str| {
         let identity = r#""batch":"B2027-014","serial":"00012345""#;

@@ -63,8 +63,8 @@ fn locales() -> Vec<Locale> {
     languages.chain(regional).collect()
 }
 
-fn field<'a>(book: &'a Rulebook, name: &str) -> &'a Field {
-    book.spaces()[0].field(name).expect(name)
+fn field<'a>(rulebook: &'a Rulebook, name: &str) -> &'a Field {
+    rulebook.spaces()[0].field(name).expect(name)
 }
 
 /// Checks that `shown` is read as `stored`, and that a search for it finds that value.
@@ -102,9 +102,9 @@ fn a_locale_has_the_conventions_of_unicode_or_is_refused() {
 
 #[test]
 fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
-    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let zone: Zone = "Europe/London".parse().unwrap();
-    let notation = |tag: &str| Notation::new(tag.parse().ok(), zone.clone(), Some(&book));
+    let notation = |tag: &str| Notation::new(tag.parse().ok(), zone.clone(), Some(&rulebook));
     for (tag, name, stored, shown) in [
         ("de", "net", "-12345e-1", "-1.234,50 USD"),
         ("en-IN", "area", "1234567", "12,34,567 m²"),
@@ -114,7 +114,7 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
         ("en-GB", "sent", "2027-05-31T23:30:59Z", "1 Jun 2027, 00:30"),
         ("", "sent", "2027-05-31T23:30:59Z", "2027-06-01 00:30"),
     ] {
-        assert_eq!(notation(tag).show(field(&book, name), stored), shown);
+        assert_eq!(notation(tag).show(field(&rulebook, name), stored), shown);
     }
 
     for (tag, name, cell, stored) in [
@@ -134,7 +134,7 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
         ("", "sent", "2027-03-28 01:30", None),
         ("", "sent", "2027-10-31 01:30", None),
     ] {
-        let field = field(&book, name);
+        let field = field(&rulebook, name);
         let read = notation(tag).read_cell("", column_kind(&field.kind), Some(field), cell, false);
         let read = read.as_deref().ok().map(|json| json.trim_matches('"'));
         assert_eq!(read, stored, "{tag}: {cell}");
@@ -161,7 +161,7 @@ fn a_search_ignores_case_accents_and_the_form_of_punctuation() {
 
 #[test]
 fn whatever_is_shown_is_read_and_found_in_every_locale() {
-    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let mut values = Vec::from(
         [
             ("net", "-1234567.50"),
@@ -183,9 +183,9 @@ fn whatever_is_shown_is_read_and_found_in_every_locale() {
 
     let zone: Zone = "Asia/Kolkata".parse().unwrap();
     for locale in locales() {
-        let notation = Notation::new(Some(locale), zone.clone(), Some(&book));
+        let notation = Notation::new(Some(locale), zone.clone(), Some(&rulebook));
         for (name, stored) in &values {
-            let field = field(&book, name);
+            let field = field(&rulebook, name);
             assert_means(
                 &notation,
                 field,
@@ -234,7 +234,7 @@ fn the_page_shows_and_reads_what_the_desk_does() {
     written.unwrap();
     assert_eq!(output.lines().count(), locales.len());
 
-    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let time = "2027-09-07T00:05:00+01:00";
     let values = [
         ("net", "-1234567.50"),
@@ -252,7 +252,7 @@ fn the_page_shows_and_reads_what_the_desk_does() {
 
         let notation = Notation::new(Some(locale), "Europe/London".parse::<Zone>().ok(), None);
         for (index, (name, stored)) in values.into_iter().enumerate() {
-            let field = field(&book, name);
+            let field = field(&rulebook, name);
             assert_means(&notation, field, &shown[index], stored, locale);
             if [2, 3, 5].contains(&index) {
                 assert_eq!(shown[index], notation.show(field, stored), "{locale}");
@@ -329,10 +329,11 @@ fn with(record: &str, name: &str, json: Option<&str>) -> String {
     serde_json::to_string(&fields).unwrap()
 }
 
-fn workbook_of(book: &Rulebook, fields: &[&Field], zone: &Zone, records: &[String]) -> Vec<u8> {
+fn workbook_of(rulebook: &Rulebook, fields: &[&Field], zone: &Zone, records: &[String]) -> Vec<u8> {
     let mut columns = Vec::from_iter(fields.iter().copied().map(ListColumn::Field));
     columns.push(ListColumn::Changed);
-    let mut writer = ListWriter::new(Some(book), &book.spaces()[0], &columns, zone).unwrap();
+    let mut writer =
+        ListWriter::new(Some(rulebook), &rulebook.spaces()[0], &columns, zone).unwrap();
     for (id, record) in records.iter().enumerate() {
         let values = object(record).unwrap();
         let cell_in = |column: ListColumn<'_>| {
@@ -415,7 +416,7 @@ fn csv_of(locale: Locale, records: &[String], typed: Option<(usize, &str, &str)>
 
 fn imported(
     file: &[u8],
-    book: &Rulebook,
+    rulebook: &Rulebook,
     locale: Locale,
     zone: &Zone,
 ) -> Vec<Result<Entry, String>> {
@@ -423,7 +424,7 @@ fn imported(
         prefix: "bills/".into(),
         key_column: "key".into(),
         is_key_column_default: true,
-        rulebook: Some(book.clone()),
+        rulebook: Some(rulebook.clone()),
         utc_offset: Some(zone.clone()),
         ..Options::default()
     };
@@ -437,15 +438,15 @@ fn imported(
 #[test]
 fn an_export_changes_only_what_was_edited() {
     const RECORDS: usize = 12;
-    let book = Rulebook::parse(RULEBOOK).unwrap();
-    let space = &book.spaces()[0];
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
+    let space = &rulebook.spaces()[0];
     let locales = locales();
 
     for seed in 0..60 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let locale = *locales.choose(rng).unwrap();
         let zone: Zone = ZONES.choose(rng).unwrap().parse().unwrap();
-        let notation = Notation::new(Some(locale), zone.clone(), Some(&book));
+        let notation = Notation::new(Some(locale), zone.clone(), Some(&rulebook));
         let records = Vec::from_iter((0..RECORDS).map(|id| random_record(space, id, rng)));
 
         // A person types a new value as their list would show it, or clears the cell.
@@ -466,7 +467,7 @@ fn an_export_changes_only_what_was_edited() {
             ("net", None),
         ];
         let (name, json) = edits[seed as usize % edits.len()];
-        let field = field(&book, name);
+        let field = field(&rulebook, name);
         let text = json.map(|json| notation.show(field, json.trim_matches('"')));
         let text = text.unwrap_or_default();
         let row = rng.random_range(0..RECORDS);
@@ -480,14 +481,14 @@ fn an_export_changes_only_what_was_edited() {
                 .iter()
                 .filter(|other| *other != field && rng.random_bool(0.8)),
         );
-        let workbook = workbook_of(&book, &shown, &zone, &records);
+        let workbook = workbook_of(&rulebook, &shown, &zone, &records);
         for (file, expected) in [
             (csv_of(locale, &records, None), &records),
             (csv_of(locale, &records, Some((row, name, &text))), &edited),
             (typed_into(&workbook, (row + 1, 1), &text), &edited),
             (workbook, &records),
         ] {
-            let entries = imported(&file, &book, locale, &zone);
+            let entries = imported(&file, &rulebook, locale, &zone);
             assert_eq!(entries.len(), RECORDS, "seed {seed}");
             for (id, entry) in entries.into_iter().enumerate() {
                 let entry = entry.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -517,15 +518,15 @@ fn an_export_changes_only_what_was_edited() {
 
 #[test]
 fn an_old_workbook_undoes_no_change_and_loses_no_long_text() {
-    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let zone = Zone::default();
     let long = "Ж".repeat(40_000);
     let old = format!(r#"{{"count":1,"id":"000","items":[],"net":500,"remark":"{long}"}}"#);
-    let fields = ["id", "count", "net", "remark", "items"].map(|name| field(&book, name));
-    let file = workbook_of(&book, &fields, &zone, std::slice::from_ref(&old));
+    let fields = ["id", "count", "net", "remark", "items"].map(|name| field(&rulebook, name));
+    let file = workbook_of(&rulebook, &fields, &zone, std::slice::from_ref(&old));
     let typed = |column, text: &str| {
         let file = typed_into(&file, (1, column), text);
-        imported(&file, &book, Locale::COMMAS, &zone).remove(0)
+        imported(&file, &rulebook, Locale::COMMAS, &zone).remove(0)
     };
 
     let newer = with(&old, "net", Some("650"));
@@ -553,13 +554,18 @@ fn an_old_workbook_undoes_no_change_and_loses_no_long_text() {
 
 #[test]
 fn a_copied_row_becomes_a_record_only_with_all_its_columns() {
-    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let zone = Zone::default();
-    let fields = ["id", "count"].map(|name| field(&book, name));
-    let file = workbook_of(&book, &fields, &zone, &[r#"{"count":1,"id":"000"}"#.into()]);
+    let fields = ["id", "count"].map(|name| field(&rulebook, name));
+    let file = workbook_of(
+        &rulebook,
+        &fields,
+        &zone,
+        &[r#"{"count":1,"id":"000"}"#.into()],
+    );
     let file = typed_into(&file, (1, 1), "001");
 
-    let entry = imported(&file, &book, Locale::COMMAS, &zone)
+    let entry = imported(&file, &rulebook, Locale::COMMAS, &zone)
         .remove(0)
         .unwrap();
     assert_eq!(entry.key, b"bills/001");
@@ -572,17 +578,17 @@ fn a_copied_row_becomes_a_record_only_with_all_its_columns() {
 
 #[test]
 fn a_workbook_without_its_stamps_or_with_an_edited_key_is_refused() {
-    let book = Rulebook::parse(RULEBOOK).unwrap();
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let zone = Zone::default();
     let records = [r#"{"id":"000"}"#.into()];
-    let file = workbook_of(&book, &[field(&book, "id")], &zone, &records);
+    let file = workbook_of(&rulebook, &[field(&rulebook, "id")], &zone, &records);
 
     let other_key = typed_into(&file, (1, 0), "OTHER");
-    assert!(imported(&other_key, &book, Locale::COMMAS, &zone)[0].is_err());
+    assert!(imported(&other_key, &rulebook, Locale::COMMAS, &zone)[0].is_err());
 
     let options = Options {
         prefix: "bills/".into(),
-        rulebook: Some(book),
+        rulebook: Some(rulebook),
         omitted: vec!["key".into()],
         ..Options::default()
     };

@@ -45,23 +45,24 @@ const TYPES = {
   lines: ["a list of lines", "@ + [] != null"],
 };
 
-/** @param {Rulebook} book @param {Space} space @param {Write} write @returns {CheckedRule[]} */
-export function checkRules(book, space, write) {
+/** @param {Rulebook} rulebook @param {Space} space @param {Write} write @returns {CheckedRule[]} */
+export function checkRules(rulebook, space, write) {
   /** @type {Rule[]} */
   const rules = [
-    ...space.fields.filter(isPrivate).flatMap((field) => fieldRules(field, book.members)),
+    ...space.fields.filter(isPrivate).flatMap((field) => fieldRules(field, rulebook.members)),
     ...space.fields.flatMap((field) => formulaRule(field, space) ?? []),
-    ...book.spaces.flatMap((target) => limitRules(target, space)),
+    ...rulebook.spaces.flatMap((target) => limitRules(target, space)),
   ];
   for (const [message, source] of Object.entries(space.settings.rules ?? {})) {
-    rules.push({ message, node: book.hasShortNames ? expand(source, space).node : parse(source) });
+    const node = rulebook.hasShortNames ? expand(source, space).node : parse(source);
+    rules.push({ message, node });
   }
 
   return rules
-    .filter(({ node }) => mayBePrivate(node, space, book.spaces))
+    .filter(({ node }) => mayBePrivate(node, space, rulebook.spaces))
     .map(({ node, ...about }) => ({
       ...about,
-      isMet: book.isUnderstood ? decide(node, write, book.zone) : null,
+      isMet: rulebook.isUnderstood ? decide(node, write, rulebook.zone) : null,
     }));
 }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey, sha256};
 
-use super::book::{Book, Rejected};
 use super::roster::{Company, Roster};
+use super::statement_set::{Rejected, StatementSet};
 
 /// The first bytes of these frames. Other messages have their type number in this position, and no
 /// type has this number.
@@ -54,11 +54,11 @@ impl Mail {
         }
     }
 
-    /// Adds the statements to `book`. A correct peer relays no invalid one, so that ends the work.
-    pub(super) fn deliver(&self, book: &mut Book, roster: &Roster) {
+    /// Adds the statements to `statements`. A correct peer relays no invalid one, so that ends the work.
+    pub(super) fn deliver(&self, statements: &mut StatementSet, roster: &Roster) {
         let lines = String::from_utf8_lossy(self.statements.as_deref().unwrap_or_default());
         for line in lines.lines().take(STATEMENTS_MAX) {
-            if let Err(Rejected::Invalid(error)) = book.add(line, roster) {
+            if let Err(Rejected::Invalid(error)) = statements.add(line, roster) {
                 tracing::debug!("a peer sent a statement that {error}");
                 return;
             }
@@ -71,10 +71,10 @@ impl Mail {
 pub(super) struct Offer(BTreeMap<Digest, String>);
 
 impl Offer {
-    pub(super) fn of(book: &Book, roster: &Roster) -> Self {
+    pub(super) fn of(statements: &StatementSet, roster: &Roster) -> Self {
         let mut companies = BTreeMap::<&PublicKey, Vec<&str>>::new();
         let is_current = |(issuer, _): &(&PublicKey, &str)| roster.members.contains_key(*issuer);
-        for (issuer, text) in book.texts().filter(is_current) {
+        for (issuer, text) in statements.texts().filter(is_current) {
             companies.entry(issuer).or_default().push(text);
         }
 
@@ -147,10 +147,10 @@ pub fn fuzz_statement_frame(frame: &[u8], identity: PublicKey) -> Vec<String> {
     };
 
     let mut mail = Mail::default();
-    let mut book = Book::load(Digest::ZERO, &[]);
+    let mut statements = StatementSet::load(Digest::ZERO, &[]);
     mail.put(&[&MARK, frame].concat());
-    mail.deliver(&mut book, &roster);
+    mail.deliver(&mut statements, &roster);
 
-    Offer::of(&book, &roster).respond(frame, frame.len());
-    book.texts().map(|(_, text)| text.into()).collect()
+    Offer::of(&statements, &roster).respond(frame, frame.len());
+    statements.texts().map(|(_, text)| text.into()).collect()
 }

@@ -2,13 +2,13 @@
 //!
 //! The ledger says which keys have names, so revoking a client or removing a member depends on the
 //! ledger alone. Addresses and scopes are statements that each company signs. Every member stores
-//! and relays them, so they outlast the disk of the member that signed them. `book` decides which
-//! statements count, `gossip` spreads them, and `state` applies them.
+//! and relays them, so they outlast the disk of the member that signed them. `statement_set`
+//! decides which statements count, `gossip` spreads them, and `state` applies them.
 
-mod book;
 mod gossip;
 mod roster;
 mod state;
+mod statement_set;
 #[cfg(test)]
 mod tests;
 

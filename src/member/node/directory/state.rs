@@ -19,9 +19,9 @@ use consortium_datadir::config::Config;
 use consortium_membership::register::Register;
 use consortium_net::PeerId;
 
-use super::book::{Book, Rejected};
 use super::gossip::{Mail, Offer};
 use super::roster::Roster;
+use super::statement_set::{Rejected, StatementSet};
 use crate::status::SharedStatus;
 use crate::threads::identity::MemberIdentity;
 
@@ -39,7 +39,7 @@ pub(super) struct State {
     identity: SecretKey,
     chain: Digest,
     path: PathBuf,
-    book: Book,
+    statements: StatementSet,
     /// The register from which `roster` was derived.
     register: Option<Arc<Register>>,
     roster: Roster,
@@ -49,10 +49,10 @@ pub(super) struct State {
     /// Whether the member has been level with a working committee since it started.
     has_caught_up: bool,
     admission: Option<Admission>,
-    /// The book's version, the view and the URL that are in force, unless the roster has changed.
+    /// The statements' version, the view and the URL that are in force, unless the roster has changed.
     applied: Option<(u64, ViewId, Option<String>)>,
     saved_version: u64,
-    /// The earliest time of the next attempt to save the book.
+    /// The earliest time of the next attempt to save the statements.
     next_save: Instant,
     /// This member's own statements. This may be their only copy, so a change is saved at once.
     own_texts: String,
@@ -76,7 +76,7 @@ impl State {
             identity: who.identity.clone(),
             chain,
             path,
-            book: Book::load(chain, &texts),
+            statements: StatementSet::load(chain, &texts),
             register: None,
             roster: Roster::default(),
             offer: Offer::default(),
@@ -109,11 +109,11 @@ impl State {
     }
 
     pub(super) fn add(&mut self, text: &str) -> Result<(), Rejected> {
-        self.book.add(text, &self.roster)
+        self.statements.add(text, &self.roster)
     }
 
     pub(super) fn receive(&mut self, mail: &Mail) {
-        mail.deliver(&mut self.book, &self.roster);
+        mail.deliver(&mut self.statements, &self.roster);
     }
 
     pub(super) fn offer(&self) -> &Offer {
@@ -177,15 +177,15 @@ impl State {
             .filter(|url| host_of(url).is_some());
         self.lacks_url = own.is_some() && url.is_none();
 
-        let takes_part = url.is_some() || self.book.address(&key).is_some();
+        let takes_part = url.is_some() || self.statements.address(&key).is_some();
         let is_current = takes_part && self.is_current(status);
         let url = if is_current { url } else { None };
         if self.is_attached && is_member && is_current {
-            self.book.publish(url.clone(), &self.identity, height);
+            self.statements.publish(url.clone(), &self.identity, height);
         }
 
-        if self.applied != Some((self.book.version(), view, url.clone())) {
-            for (client, scopes) in self.book.inherit(&self.identity, &self.roster) {
+        if self.applied != Some((self.statements.version(), view, url.clone())) {
+            for (client, scopes) in self.statements.inherit(&self.identity, &self.roster) {
                 tracing::warn!(
                     client,
                     scopes,
@@ -193,12 +193,15 @@ impl State {
                 );
             }
 
-            self.book.prune(&self.roster);
-            self.offer = Offer::of(&self.book, &self.roster);
+            self.statements.prune(&self.roster);
+            self.offer = Offer::of(&self.statements, &self.roster);
             self.admit(view, url.clone());
-            self.applied = Some((self.book.version(), view, url));
+            self.applied = Some((self.statements.version(), view, url));
 
-            let own = self.book.texts().filter(|(issuer, _)| **issuer == key);
+            let own = self
+                .statements
+                .texts()
+                .filter(|(issuer, _)| **issuer == key);
             let own: String = own.map(|(_, text)| text).collect();
             if own != self.own_texts {
                 self.own_texts = own;
@@ -234,22 +237,22 @@ impl State {
 
         let host = KeyHost::new(self.identity.clone(), self.chain, view, url);
         let rate = NonZeroU32::new(settings.api_company_rate);
-        gate.admit_keys(host, self.book.keys(&self.roster), rate);
+        gate.admit_keys(host, self.statements.keys(&self.roster), rate);
     }
 
     fn save(&mut self) {
-        if self.saved_version == self.book.version() {
+        if self.saved_version == self.statements.version() {
             return;
         }
 
-        let texts: Vec<&str> = self.book.texts().map(|(_, text)| text).collect();
+        let texts: Vec<&str> = self.statements.texts().map(|(_, text)| text).collect();
         let json = serde_json::to_vec_pretty(&texts).expect("texts should serialize to JSON");
         let saved = consortium_util::fs::replace_file(&self.path, &json);
 
         self.next_save = Instant::now() + SAVE_EVERY;
         self.save_error = saved.err().map(|error| error.to_string());
         if self.save_error.is_none() {
-            self.saved_version = self.book.version();
+            self.saved_version = self.statements.version();
         }
     }
 
@@ -274,7 +277,7 @@ impl State {
             .iter()
             .filter(|(_, member)| member.has_vote);
         let members = voters.map(|(identity, member)| {
-            let address = self.book.address(identity);
+            let address = self.statements.address(identity);
             let theirs = self.peers.get(&MemberId::of(identity).0);
             let is_me = *identity == self.identity.public();
 
@@ -288,7 +291,7 @@ impl State {
         });
 
         let clients = self.roster.clients.iter().map(|(key, client)| {
-            let grant = self.book.grant(key, client.since);
+            let grant = self.statements.grant(key, client.since);
             let mut entry = DirectoryClient::new(client.name.clone(), *key, client.since);
             entry.may = grant.and_then(ClientGrant::scopes);
             entry.writes.clone_from(&client.writes);

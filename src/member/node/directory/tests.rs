@@ -4,9 +4,9 @@ use consortium_api::statements::{ApiAddress, ClientGrant, Statement, StatementEr
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, sha256};
 
-use super::book::{Book, Rejected};
 use super::gossip::{Mail, Offer, STATEMENTS_MAX};
 use super::roster::{Company, NamedClient, Roster};
+use super::statement_set::{Rejected, StatementSet};
 
 const CHAIN: Digest = Digest([7; 32]);
 const ALICE: u8 = 1;
@@ -49,15 +49,15 @@ fn grant(issuer: u8, scope: &str, serial: u64) -> String {
     ClientGrant::new(sub, since, scope, serial).sign(&key(issuer), &CHAIN)
 }
 
-fn scopes(book: &Book, roster: &Roster) -> Option<String> {
-    book.keys(roster)[0]
+fn scopes(statements: &StatementSet, roster: &Roster) -> Option<String> {
+    statements.keys(roster)[0]
         .scopes
         .as_ref()
         .map(ToString::to_string)
 }
 
 /// Gives `to` the response of `from` to its summary.
-fn pull(to: &mut Book, from: &Book, roster: &Roster) {
+fn pull(to: &mut StatementSet, from: &StatementSet, roster: &Roster) {
     let mut mail = Mail::default();
     mail.put(&Offer::of(to, roster).summary_frame());
     let response = Offer::of(from, roster).respond(&mail.summary.take().unwrap(), 0);
@@ -69,7 +69,7 @@ fn pull(to: &mut Book, from: &Book, roster: &Roster) {
 #[test]
 fn only_a_newer_grant_of_the_clients_own_member_changes_its_scopes() {
     let (roster, narrow) = (roster(ALICE, 5), grant(ALICE, "read:a/", 2));
-    let mut book = Book::load(CHAIN, std::slice::from_ref(&narrow));
+    let mut statements = StatementSet::load(CHAIN, std::slice::from_ref(&narrow));
     let wide = grant(ALICE, "read", 3);
     let forged = [
         wide.rsplit_once('.').unwrap().0,
@@ -85,34 +85,43 @@ fn only_a_newer_grant_of_the_clients_own_member_changes_its_scopes() {
         (grant(BILLING, "read", 3), Err(Rejected::Unauthorized)),
         (forged, Err(StatementError::Signature.into())),
     ] {
-        assert_eq!(book.add(&text, &roster), expected);
-        assert_eq!(scopes(&book, &roster).unwrap(), "read:a/");
+        assert_eq!(statements.add(&text, &roster), expected);
+        assert_eq!(scopes(&statements, &roster).unwrap(), "read:a/");
     }
     for (serial, scope) in (3..).zip(["", "read,sign-as:shop", "read,future"]) {
-        book.add(&grant(ALICE, scope, serial), &roster).unwrap();
-        assert_eq!(scopes(&book, &roster), None, "{scope}");
+        statements
+            .add(&grant(ALICE, scope, serial), &roster)
+            .unwrap();
+        assert_eq!(scopes(&statements, &roster), None, "{scope}");
     }
 }
 
 #[test]
 fn a_grant_does_not_outlive_its_naming_or_its_ledger() {
     let saved = [grant(ALICE, "read", 1)];
-    let (mut book, renamed) = (Book::load(CHAIN, &saved), roster(ALICE, 9));
-    book.prune(&Roster::default());
-    assert_eq!(book.texts().count(), 1, "the member has not caught up");
-    assert_eq!(scopes(&book, &renamed), None);
-    book.prune(&renamed);
-    assert_eq!(book.add(&saved[0], &renamed), Err(Rejected::Unauthorized));
-    assert_eq!(book.texts().count(), 0);
-    assert_eq!(Book::load(Digest::ZERO, &saved).texts().count(), 0);
+    let (mut statements, renamed) = (StatementSet::load(CHAIN, &saved), roster(ALICE, 9));
+    statements.prune(&Roster::default());
+    assert_eq!(
+        statements.texts().count(),
+        1,
+        "the member has not caught up"
+    );
+    assert_eq!(scopes(&statements, &renamed), None);
+    statements.prune(&renamed);
+    assert_eq!(
+        statements.add(&saved[0], &renamed),
+        Err(Rejected::Unauthorized)
+    );
+    assert_eq!(statements.texts().count(), 0);
+    assert_eq!(StatementSet::load(Digest::ZERO, &saved).texts().count(), 0);
 }
 
 #[test]
 fn an_old_backup_or_an_empty_disk_gets_the_partners_grant() {
     let roster = roster(ALICE, 5);
     for saved in [vec![grant(ALICE, "read", 1)], Vec::new()] {
-        let mut alice = Book::load(CHAIN, &saved);
-        let mut bob = Book::load(CHAIN, &[grant(ALICE, "read:a/", 2)]);
+        let mut alice = StatementSet::load(CHAIN, &saved);
+        let mut bob = StatementSet::load(CHAIN, &[grant(ALICE, "read:a/", 2)]);
         alice.inherit(&key(ALICE), &roster);
         pull(&mut bob, &alice, &roster);
         pull(&mut alice, &bob, &roster);
@@ -124,7 +133,10 @@ fn an_old_backup_or_an_empty_disk_gets_the_partners_grant() {
 #[test]
 fn a_new_identity_inherits_its_grants_and_outranks_the_old_one() {
     let (roster, saved) = (roster(NEW_ALICE, 5), [grant(ALICE, "read", u64::MAX)]);
-    let (mut alice, mut bob) = (Book::load(CHAIN, &saved), Book::load(CHAIN, &saved));
+    let (mut alice, mut bob) = (
+        StatementSet::load(CHAIN, &saved),
+        StatementSet::load(CHAIN, &saved),
+    );
     bob.prune(&roster);
     assert_eq!(scopes(&bob, &roster).unwrap(), "read");
     alice.inherit(&key(NEW_ALICE), &roster);
@@ -151,7 +163,7 @@ fn an_address_is_a_plain_https_url_of_a_member() {
         let address = ApiAddress::new(Some(url.into()), 1);
         let text = address.sign(&key(issuer), &CHAIN);
         assert_eq!(
-            Book::load(CHAIN, &[]).add(&text, &roster(ALICE, 5)),
+            StatementSet::load(CHAIN, &[]).add(&text, &roster(ALICE, 5)),
             expected,
             "{url}"
         );
@@ -168,9 +180,9 @@ fn a_frame_causes_a_bounded_number_of_signature_checks() {
         summary: None,
         statements: Some(lines.into()),
     };
-    let mut book = Book::load(CHAIN, &[]);
-    mail.deliver(&mut book, &roster(ALICE, 5));
-    assert_eq!(book.version(), most);
+    let mut statements = StatementSet::load(CHAIN, &[]);
+    mail.deliver(&mut statements, &roster(ALICE, 5));
+    assert_eq!(statements.version(), most);
 }
 
 #[test]
@@ -178,7 +190,7 @@ fn the_grants_of_many_clients_spread_in_small_frames_and_a_change_in_one() {
     let mut roster = roster(ALICE, 5);
     let billing = roster.clients[&key(BILLING).public()].clone();
     let alice = key(ALICE);
-    let mut from = Book::load(CHAIN, &[]);
+    let mut from = StatementSet::load(CHAIN, &[]);
     let count = consortium_testing::tiered(300, 4095);
     for number in 0..count {
         let client = PublicKey(sha256(&[number.to_string().as_bytes()]));
@@ -188,7 +200,7 @@ fn the_grants_of_many_clients_spread_in_small_frames_and_a_change_in_one() {
     }
 
     let offer = Offer::of(&from, &roster);
-    let mut to = Book::load(CHAIN, &[]);
+    let mut to = StatementSet::load(CHAIN, &[]);
     for turn in 0..200 {
         let Some(frame) = offer.respond(&Offer::of(&to, &roster).summary(), turn) else {
             break;

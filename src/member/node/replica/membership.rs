@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use consortium_blocks::Call;
 use consortium_committee::{Height, MemberId};
-use consortium_datadir::contacts::ContactBook;
+use consortium_datadir::contacts::ContactStore;
 use consortium_machine::Time;
 use consortium_membership::register::Register;
 use consortium_net::{Lane, Net, Peer};
@@ -32,7 +32,7 @@ pub(crate) struct Membership {
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) peers: Peers,
-    pub(crate) contacts: ContactBook,
+    pub(crate) contacts: ContactStore,
     /// The last request for keys that [`Self::call_for_next_identity`] has examined.
     pub(crate) examined_call: Option<Call>,
     pub(crate) own_removal: OwnRemoval,

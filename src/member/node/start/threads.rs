@@ -7,7 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
 use consortium_crypto::Digest;
-use consortium_datadir::contacts::ContactBook;
+use consortium_datadir::contacts::ContactStore;
 use consortium_datadir::error::{NodeError, no_entropy};
 use consortium_datadir::keys;
 use consortium_host::current_reads::Signed;
@@ -200,7 +200,7 @@ fn sparse_links(
 /// The saved information about the other members, and about this member's own removal.
 struct KnownMembers {
     peers: Peers,
-    contacts: ContactBook,
+    contacts: ContactStore,
     own_removal: OwnRemoval,
 }
 
@@ -214,7 +214,7 @@ impl KnownMembers {
 
         let mut peers = Peers::new(me, shared.config.neighbours.clone(), register);
         peers.restore(genesis, ledger, &*shared.index, replica.certified());
-        let contacts = ContactBook::open(&shared.dir, genesis, register, ledger.height());
+        let contacts = ContactStore::open(&shared.dir, genesis, register, ledger.height());
         peers.set_contacts(contacts.ahead(), register);
 
         let seal_every = genesis.parameters.seal_every;

@@ -69,8 +69,8 @@ fn upgrade(scene: &mut Scene<'_>) {
 }
 
 fn adopt_first_edition(scene: &mut Scene<'_>) {
-    let book = Rulebook::parse(RULEBOOK).expect("a rulebook");
-    let spaces = vec![book.spaces()[0].terms()];
+    let rulebook = Rulebook::parse(RULEBOOK).expect("a rulebook");
+    let spaces = vec![rulebook.spaces()[0].terms()];
     let basis = RulebookProposal::basis_of(0, []);
     let proposal = RulebookProposal::new(basis, RULEBOOK.into(), spaces);
     submit_as_member(scene, &Operation::ProposeRulebook(Box::new(proposal)));

@@ -360,8 +360,8 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             signing,
         } => {
             let prefix = key_of(prefix, *hex)?;
-            let book = governing_rulebook(common, &prefix).await?;
-            if book.is_some_and(|book| book.space_of(&prefix).is_some()) {
+            let rulebook = governing_rulebook(common, &prefix).await?;
+            if rulebook.is_some_and(|rulebook| rulebook.space_of(&prefix).is_some()) {
                 return Err(needs_rulebook());
             }
 

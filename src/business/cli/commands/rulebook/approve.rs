@@ -30,8 +30,8 @@ pub(super) async fn propose(
     path: &Path,
     signing: &Signing,
 ) -> Result<(), Failure> {
-    let (text, book) = check::read(path)?;
-    let first_owner = book
+    let (text, rulebook) = check::read(path)?;
+    let first_owner = rulebook
         .spaces()
         .first()
         .and_then(|space| space.owner.accounts().next());
@@ -112,7 +112,11 @@ async fn sign(
     let changed = plan.transitions.iter().filter(|each| each.is_change());
     let readers = changed.flat_map(|each| &each.declared.readers).flatten();
     let mut readers = Vec::from_iter(readers.cloned());
-    readers.extend(possible_readers(&plan.book).into_iter().map(Who::Member));
+    readers.extend(
+        possible_readers(&plan.rulebook)
+            .into_iter()
+            .map(Who::Member),
+    );
     announce_local(common, targets, &readers).await?;
 
     let mut ignore = |event: !| match event {};

@@ -23,7 +23,7 @@ pub(super) fn read(path: &Path) -> Result<(String, Rulebook), Failure> {
     }
 
     match Rulebook::parse(&pinned(&text)) {
-        Ok(book) => Ok((text, book)),
+        Ok(rulebook) => Ok((text, rulebook)),
         Err(error) => {
             let what = file::marked(path, &text, error.line, error.column, &error);
             Err(Failure::usage(ErrorName::InvalidRulebook, what, CORRECT))
@@ -32,12 +32,12 @@ pub(super) fn read(path: &Path) -> Result<(String, Rulebook), Failure> {
 }
 
 pub(super) fn run(common: &Common, path: &Path) -> Result<(), Failure> {
-    let (_, book) = read(path)?;
-    let report = book.check();
+    let (_, rulebook) = read(path)?;
+    let report = rulebook.check();
 
     let document = json!({
         "ok": report.is_ok(),
-        "spaces": book.spaces().len(),
+        "spaces": rulebook.spaces().len(),
         "passed": report.passed,
         "failures": to_json(&report.failures),
         "problems": to_json(&report.problems),
@@ -45,7 +45,7 @@ pub(super) fn run(common: &Common, path: &Path) -> Result<(), Failure> {
         "uncovered": to_json(&report.uncovered),
     });
     Output::new(common).document(&document, |_| {
-        let spaces = book.spaces().len();
+        let spaces = rulebook.spaces().len();
         let failed = report.failures.len();
         format!(
             "spaces: {spaces}, test cases: {} passed, {failed} failed",

@@ -185,8 +185,8 @@ async fn decoded_record(writer: &Writer, options: &SubmitOptions, saved: &[u8]) 
     }
 
     let key = key_of(options.words.get(1)?, options.hex).ok()?;
-    let book = writer.entries.rulebook().await.ok()??;
-    if book.space_of(&key)?.fields.is_empty() {
+    let rulebook = writer.entries.rulebook().await.ok()??;
+    if rulebook.space_of(&key)?.fields.is_empty() {
         return None;
     }
     Some(text.into())

@@ -41,7 +41,7 @@ pub(crate) struct Evidence {
 pub(crate) struct State {
     pub(crate) page: Page,
     /// The compiled value, if the key is the rulebook.
-    book: Option<Arc<Rulebook>>,
+    rulebook: Option<Arc<Rulebook>>,
 }
 
 /// A disclosed part of a record.
@@ -125,10 +125,10 @@ impl Evidence {
         let entry = page.answer.entries.first();
         let entry = entry.filter(|entry| entry.key == RULEBOOK);
         let text = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
-        let book = text.and_then(|text| Rulebook::parse(str::from_utf8(text).ok()?).ok());
+        let rulebook = text.and_then(|text| Rulebook::parse(str::from_utf8(text).ok()?).ok());
 
-        let book = book.map(Arc::new);
-        self.states.push(State { page, book });
+        let rulebook = rulebook.map(Arc::new);
+        self.states.push(State { page, rulebook });
     }
 
     /// Adds what another file shows.
@@ -141,8 +141,8 @@ impl Evidence {
     /// Returns what the evidence shows, and adds what it has looked for in vain to `lacks`.
     pub(crate) fn weigh(&self, lacks: &mut Vec<Lack>) -> Result<ProvedRecord, Gap> {
         let (key, version, previous) = self.versions().ok_or(Gap::Version)?;
-        let (book, rulebook) = self.rulebook(version, lacks).ok_or(Gap::Rulebook)?;
-        let space = book
+        let (rulebook, adopted) = self.rulebook(version, lacks).ok_or(Gap::Rulebook)?;
+        let space = rulebook
             .space_of(key)
             .filter(|space| space.has_private_fields());
         let space = space.ok_or(Gap::PrivateFields)?;
@@ -173,7 +173,7 @@ impl Evidence {
             });
         }
         for rule in &space.private_rules {
-            let is_met = self.check(book, rule, &mut write, version, &mut context, lacks);
+            let is_met = self.check(rulebook, rule, &mut write, version, &mut context, lacks);
             let message = if is_met == Some(true) {
                 statement_of(rule, space, version.number)
             } else {
@@ -195,7 +195,7 @@ impl Evidence {
             record,
             context,
             listed_prefixes,
-            rulebook: rulebook.clone(),
+            rulebook: adopted.clone(),
             rules,
             page: self.record.clone(),
         })
@@ -230,7 +230,7 @@ impl Evidence {
         lacks: &mut Vec<Lack>,
     ) -> Option<(&Rulebook, &Version)> {
         let (state, version) = self.find(RULEBOOK.as_bytes(), time_us, lacks)?;
-        Some((state.book.as_deref()?, version))
+        Some((state.rulebook.as_deref()?, version))
     }
 
     fn find(&self, key: &[u8], time_us: u64, lacks: &mut Vec<Lack>) -> Option<(&State, &Version)> {
@@ -272,8 +272,8 @@ impl Evidence {
             return Some(shown);
         };
 
-        let (book, _) = self.rulebook(version, lacks)?;
-        let space = book
+        let (rulebook, _) = self.rulebook(version, lacks)?;
+        let space = rulebook
             .space_of(key)
             .filter(|space| space.has_private_fields())?;
         let mut fields = raw_fields(public)?;
@@ -344,12 +344,12 @@ impl Evidence {
         let mut fields = BTreeSet::new();
         let mut later = record;
         while !groups.is_empty() {
-            let (book, version) = self.rulebook(later, lacks)?;
+            let (rulebook, version) = self.rulebook(later, lacks)?;
             if version.number <= since {
                 break;
             }
 
-            let declared = book
+            let declared = rulebook
                 .space_of(key)
                 .into_iter()
                 .flat_map(|space| &space.groups);
@@ -379,8 +379,8 @@ impl Evidence {
             return None;
         };
 
-        let (book, rulebook) = self.rulebook(&part.version, lacks)?;
-        let mut groups = book.space_of(record_key)?.groups.iter();
+        let (rulebook, adopted) = self.rulebook(&part.version, lacks)?;
+        let mut groups = rulebook.space_of(record_key)?.groups.iter();
         let group = groups.find(|declared| declared.name == group)?;
 
         let values = raw_fields(&part.value);
@@ -393,21 +393,21 @@ impl Evidence {
                 is_well_formed: values.is_some(),
             },
             values: values.unwrap_or_default(),
-            rulebook: rulebook.number,
+            rulebook: adopted.number,
         })
     }
 
     /// Checks `rule`, and adds the entries that it reads to `write` and to `context`.
     fn check(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         rule: &PrivateRule,
         write: &mut PrivateWrite,
         version: &Version,
         context: &mut Vec<ShownRecord>,
         lacks: &mut Vec<Lack>,
     ) -> Option<bool> {
-        let space = book.space_of(&write.key)?;
+        let space = rulebook.space_of(&write.key)?;
         loop {
             let key = match rule.decide(write)? {
                 Verdict::Met => return Some(true),
@@ -416,7 +416,7 @@ impl Evidence {
                 Verdict::Needs(_) | _ => return None,
             };
 
-            if let Some(total) = book.private_total(&key) {
+            if let Some(total) = rulebook.private_total(&key) {
                 let views = self.total(&total, context, lacks);
                 write.others.insert(key, views.unwrap_or_default());
                 continue;

@@ -140,20 +140,20 @@ impl Evidence {
 
         // A counter starts again after a rulebook that lacks it.
         let mut since_us = None;
-        let (mut book, mut version) = self.rulebook_at(page.time_us, lacks)?;
-        while has_counter(book, &counter) {
+        let (mut rulebook, mut version) = self.rulebook_at(page.time_us, lacks)?;
+        while has_counter(rulebook, &counter) {
             since_us = Some(version.time_us);
             if version.number == 1 {
                 break;
             }
-            (book, version) = self.rulebook(version, lacks)?;
+            (rulebook, version) = self.rulebook(version, lacks)?;
         }
         Some((count, since_us?))
     }
 }
 
-pub(crate) fn has_counter(book: &Rulebook, counter: &Total) -> bool {
-    let declarations = book.declarations();
+pub(crate) fn has_counter(rulebook: &Rulebook, counter: &Total) -> bool {
+    let declarations = rulebook.declarations();
     declarations.is_some_and(|declared| declared.totals().contains(counter))
 }
 

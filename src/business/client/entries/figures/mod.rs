@@ -76,10 +76,12 @@ impl Entries {
         prefix: &[u8],
         month: Option<Month>,
     ) -> Result<Vec<(Bytes, Figures)>, Error> {
-        let book = self.rulebook_then().await?;
-        let space = book.as_ref().and_then(|book| book.space_of(prefix));
+        let rulebook = self.rulebook_then().await?;
+        let space = rulebook
+            .as_ref()
+            .and_then(|rulebook| rulebook.space_of(prefix));
         let space = space.filter(|space| !space.figures.is_empty());
-        let (Some(book), Some(space)) = (&book, space) else {
+        let (Some(rulebook), Some(space)) = (&rulebook, space) else {
             return Err(Error::invalid(
                 "the prefix does not lie within a space of the rulebook that has totals",
             ));
@@ -96,7 +98,7 @@ impl Entries {
             keys.push(entry.key);
         }
 
-        let tallies = self.tallies_then(book, space, &keys, month).await?;
+        let tallies = self.tallies_then(rulebook, space, &keys, month).await?;
         let mut listed = Vec::new();
         for ((key, record), tally) in keys.into_iter().zip(records).zip(tallies) {
             listed.push((key, space.figures_of(&record, &tally, month)));
@@ -106,10 +108,13 @@ impl Entries {
 
     #[crate::compiled_once]
     async fn figures(&self, key: &[u8], month: Option<Month>) -> Result<Figures, Error> {
-        let Some(book) = self.rulebook_then().await? else {
+        let Some(rulebook) = self.rulebook_then().await? else {
             return Ok(Figures::new());
         };
-        let Some(space) = book.space_of(key).filter(|space| !space.figures.is_empty()) else {
+        let Some(space) = rulebook
+            .space_of(key)
+            .filter(|space| !space.figures.is_empty())
+        else {
             return Ok(Figures::new());
         };
 
@@ -119,7 +124,7 @@ impl Entries {
         }
 
         let keys = [Bytes::copy_from_slice(key)];
-        let tallies = self.tallies_then(&book, space, &keys, month).await?;
+        let tallies = self.tallies_then(&rulebook, space, &keys, month).await?;
         Ok(space.figures_of(&record, &tallies[0], month))
     }
 
@@ -139,17 +144,17 @@ impl Entries {
     /// Returns the tally of each of `keys` at that time.
     async fn tallies_then(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         space: &Space,
         keys: &[Bytes],
         month: Option<Month>,
     ) -> Result<Vec<Tally>, Error> {
         if self.at.is_none() {
             let periods = month.map_or(Periods::None, Periods::UpTo);
-            return Ok(self.tallies(book, space, keys, periods).await?.of_keys);
+            return Ok(self.tallies(rulebook, space, keys, periods).await?.of_keys);
         }
 
-        let mut tallies = self.recount(book, space).await?;
+        let mut tallies = self.recount(rulebook, space).await?;
         let groups = keys.iter().map(|key| &key[space.prefix.len()..]);
         Ok(groups.map(|group| tallies.take(group)).collect())
     }

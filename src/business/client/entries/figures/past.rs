@@ -17,9 +17,9 @@ pub(super) const NO_HISTORY: &str =
 
 /// Returns whether the spaces that the totals of `space` add up retain all their versions. A record
 /// that has been deleted could otherwise be gone without a trace.
-pub(super) fn has_history(book: &Rulebook, space: &Space) -> bool {
+pub(super) fn has_history(rulebook: &Rulebook, space: &Space) -> bool {
     space.totals.iter().all(|declared| {
-        let source = book.space_of(&declared.total.source);
+        let source = rulebook.space_of(&declared.total.source);
         source.is_some_and(|source| {
             let keep = source.settings.keep;
             keep.versions == 0 && keep.seconds == 0
@@ -29,8 +29,12 @@ pub(super) fn has_history(book: &Rulebook, space: &Space) -> bool {
 
 impl Entries {
     /// Returns the tallies of all records of `space`, at the time that these entries show.
-    pub(super) async fn recount(&self, book: &Rulebook, space: &Space) -> Result<Tallies, Error> {
-        if !has_history(book, space) {
+    pub(super) async fn recount(
+        &self,
+        rulebook: &Rulebook,
+        space: &Space,
+    ) -> Result<Tallies, Error> {
+        if !has_history(rulebook, space) {
             return Err(Error::unsupported(NO_HISTORY));
         }
 

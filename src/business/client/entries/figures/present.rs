@@ -133,7 +133,7 @@ impl Entries {
     #[crate::compiled_once]
     pub async fn tallies(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         space: &Space,
         keys: &[Bytes],
         periods: Periods,
@@ -155,7 +155,7 @@ impl Entries {
         let mut tallies = tallies_in(space, &answers);
         let groups = Vec::from_iter(keys.iter().map(|key| &key[space.prefix.len()..]));
         for declared in space.totals.iter().filter(|declared| declared.is_private) {
-            self.add_private(book, declared, &groups, &mut tallies)
+            self.add_private(rulebook, declared, &groups, &mut tallies)
                 .await?;
         }
 
@@ -165,7 +165,7 @@ impl Entries {
 
     async fn add_private(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         declared: &SpaceTotal,
         groups: &[&[u8]],
         tallies: &mut Tallies,
@@ -178,7 +178,7 @@ impl Entries {
 
         let mut reads = Vec::new();
         for key in &keys {
-            reads.push(self.private_total(book, key).boxed());
+            reads.push(self.private_total(rulebook, key).boxed());
         }
         let values = stream::iter(reads).buffered(FETCHES_MAX);
         let values: Vec<Option<Bytes>> = values.try_collect().await?;

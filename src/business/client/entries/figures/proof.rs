@@ -90,8 +90,8 @@ impl ProvedTotals {
             month => Some(str::from_utf8(month).ok()?.parse().ok()?),
         };
 
-        let book = parse_rulebook(value_of(text.answer.entries.first()?)?)?;
-        let space = book.space_of(key)?;
+        let rulebook = parse_rulebook(value_of(text.answer.entries.first()?)?)?;
+        let space = rulebook.space_of(key)?;
         let asked = answers.iter().map(|proved| proved.query.clone());
         let wanted = queries(space, key, *at, month).into_iter();
         let whole = |query: Query| query.limited(LIMIT_MAX);
@@ -102,7 +102,7 @@ impl ProvedTotals {
 
         let mut tallies = match at {
             None => present::tallies_in(space, inputs.iter().map(|proved| &proved.answer)),
-            Some(_) if has_history(&book, space) => recount(space, inputs)?,
+            Some(_) if has_history(&rulebook, space) => recount(space, inputs)?,
             Some(_) => return None,
         };
         for declared in space.totals.iter().filter(|declared| declared.is_private) {
@@ -140,15 +140,17 @@ impl Entries {
         key: &[u8],
         month: Option<Month>,
     ) -> Result<(ProvedTotals, PagesFile), Error> {
-        let book = self.rulebook_then().await?;
-        let space = book.as_ref().and_then(|book| book.space_of(key));
+        let rulebook = self.rulebook_then().await?;
+        let space = rulebook
+            .as_ref()
+            .and_then(|rulebook| rulebook.space_of(key));
         let space = space.filter(|space| !space.figures.is_empty());
-        let (Some(book), Some(space)) = (&book, space) else {
+        let (Some(rulebook), Some(space)) = (&rulebook, space) else {
             return Err(Error::invalid(
                 "the rulebook declares no totals for this key",
             ));
         };
-        if self.at.is_some() && !has_history(book, space) {
+        if self.at.is_some() && !has_history(rulebook, space) {
             return Err(Error::unsupported(NO_HISTORY));
         }
 

@@ -95,22 +95,22 @@ impl Entries {
         if records.is_empty() && sets.is_empty() {
             return Ok(Vec::new());
         }
-        let book = match opening.ledger.rulebook().await {
+        let rulebook = match opening.ledger.rulebook().await {
             Err(Error::Read(error)) if error.is_beyond_scopes() && records.is_empty() => {
                 Box::pin(self.require_public_spaces(sets)).await?;
                 return Ok(Vec::new());
             }
-            book => book?,
+            rulebook => rulebook?,
         };
-        let Some(book) = book else {
+        let Some(rulebook) = rulebook else {
             return Ok(Vec::new());
         };
 
-        opening.load_sums(&book);
-        let mut writes = opening.effects_of_sets(&book, sets).await?;
+        opening.load_sums(&rulebook);
+        let mut writes = opening.effects_of_sets(&rulebook, sets).await?;
         let mut limited = Vec::new();
         for Effect { key, old, new, .. } in &writes {
-            if affects_some_limit(&book, key, old, new) {
+            if affects_some_limit(&rulebook, key, old, new) {
                 limited.push((key.clone(), opening.current(key, None).await?.record));
             }
         }
@@ -125,7 +125,7 @@ impl Entries {
                     .require_readable(key, record, &current.record)
                     .await?;
             }
-            if is_rewritten || affects_some_limit(&book, key, &current.seen(), &record.seen()) {
+            if is_rewritten || affects_some_limit(&rulebook, key, &current.seen(), &record.seen()) {
                 limited.push((key.clone(), record.clone()));
             }
             writes.push(current.effect(key, record.seen()));
@@ -135,7 +135,7 @@ impl Entries {
         signers.push(self.writer()?.own_name().await?.to_string());
         signers.extend(agreement.parties.iter().map(|party| party.who.to_string()));
 
-        let mut pending = Pending::new(&book);
+        let mut pending = Pending::new(&rulebook);
         opening
             .check_pending(&mut pending, writes, opened, &signers)
             .await?;
@@ -177,7 +177,7 @@ impl Opening {
         agreement: &Agreement,
         pending: &Pending<'_>,
     ) -> Result<(), Error> {
-        for (name, input) in unseen_inputs(pending.book, key, record) {
+        for (name, input) in unseen_inputs(pending.rulebook, key, record) {
             if pending.changes.contains_key(&input) {
                 continue;
             }
@@ -320,20 +320,20 @@ fn group_of<'a>(groups: &'a [Group], field: &String) -> Option<&'a str> {
     Some(&group.name)
 }
 
-fn affects_some_limit(book: &Rulebook, key: &[u8], old: &Seen, new: &Seen) -> bool {
-    let space = book.space_of(key);
+fn affects_some_limit(rulebook: &Rulebook, key: &[u8], old: &Seen, new: &Seen) -> bool {
+    let space = rulebook.space_of(key);
     let mut rules = space.into_iter().flat_map(|space| &space.private_rules);
     rules.any(|rule| affects_limit(rule, old, new))
 }
 
 /// Returns the keys on which the limits of `record` depend, if it hides an amount or a limit. Each
 /// comes with the name of its total.
-fn unseen_inputs<'b>(book: &'b Rulebook, key: &[u8], record: &Record) -> Vec<(&'b str, Bytes)> {
+fn unseen_inputs<'b>(rulebook: &'b Rulebook, key: &[u8], record: &Record) -> Vec<(&'b str, Bytes)> {
     let json = record.fields.to_json();
     let is_hidden = |name: &str| record.hidden.contains_key(name);
 
     let mut inputs = Vec::new();
-    for space in book.spaces() {
+    for space in rulebook.spaces() {
         let limits = Vec::from_iter(space.private_rules.iter().filter(|rule| rule.reads_total()));
         for total in space.totals.iter().filter(|total| total.is_private) {
             let counter = total.counter();

@@ -146,10 +146,10 @@ impl Opening {
                 self.verdicts.are_provisional.store(true, Ordering::Relaxed);
             }
 
-            let book = self.rulebook_to_check(&version).await?;
-            let Some(space) = book
+            let rulebook = self.rulebook_to_check(&version).await?;
+            let Some(space) = rulebook
                 .as_ref()
-                .and_then(|book| book.space_of(&version.entry.key))
+                .and_then(|rulebook| rulebook.space_of(&version.entry.key))
             else {
                 self.remember(&version.entry, depth, None);
                 return Ok((None, steps));
@@ -202,11 +202,13 @@ impl Opening {
         depth: usize,
     ) -> Result<Option<Dispute>, Error> {
         let Step { version, old } = step;
-        let book = self.rulebook_to_check(version).await?;
-        let book = book.expect("only a version with private rules becomes a step");
-        let space = book.space_of(&version.entry.key).expect("it has the key");
+        let rulebook = self.rulebook_to_check(version).await?;
+        let rulebook = rulebook.expect("only a version with private rules becomes a step");
+        let space = rulebook
+            .space_of(&version.entry.key)
+            .expect("it has the key");
 
-        let write = write_of(&book, version, old, depth);
+        let write = write_of(&rulebook, version, old, depth);
         let before = before.filter(|dispute| dispute.outlasts(old, &version.seen));
         let Some(mut dispute) = before else {
             let breach = self
@@ -246,12 +248,14 @@ impl Opening {
 
     /// Returns whether `version` meets its private rules as a change from `old`.
     async fn passes(&self, version: &Version, old: &Seen, depth: usize) -> Result<bool, Error> {
-        let Some(book) = self.rulebook_to_check(version).await? else {
+        let Some(rulebook) = self.rulebook_to_check(version).await? else {
             return Ok(true);
         };
-        let space = book.space_of(&version.entry.key).expect("it has the key");
+        let space = rulebook
+            .space_of(&version.entry.key)
+            .expect("it has the key");
 
-        let write = write_of(&book, version, old, depth);
+        let write = write_of(&rulebook, version, old, depth);
         let breach = self
             .breach_by(version, &space.private_rules, &write)
             .await?;
@@ -285,10 +289,10 @@ impl Opening {
         }
 
         let block = block_of(entry).unwrap_or(FUTURE);
-        let Some(book) = self.governing(&entry.key, block).await? else {
+        let Some(rulebook) = self.governing(&entry.key, block).await? else {
             return Ok(None);
         };
-        let space = book.space_of(&entry.key).expect("it governs the key");
+        let space = rulebook.space_of(&entry.key).expect("it governs the key");
 
         if let Some(record) = &version.record {
             let mut private = space.groups.iter().flat_map(|group| &group.fields);
@@ -296,7 +300,7 @@ impl Opening {
                 return Ok(None);
             }
         }
-        Ok(Some(book))
+        Ok(Some(rulebook))
     }
 
     /// Returns the result for `entry`, if it needs no check.
@@ -379,14 +383,14 @@ fn old_value(version: &Version, previous: Option<&Version>) -> Seen {
 }
 
 fn write_of<'a>(
-    book: &'a Rulebook,
+    rulebook: &'a Rulebook,
     version: &'a Version,
     old: &'a Seen,
     depth: usize,
 ) -> Write<'a> {
     let (time_us, height) = block_of(&version.entry).unwrap_or(FUTURE);
     Write {
-        book,
+        rulebook,
         key: &version.entry.key,
         old,
         new: &version.seen,

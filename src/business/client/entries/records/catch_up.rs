@@ -232,10 +232,10 @@ impl Opening {
         total: &PrivateTotal<'_>,
         block: Block,
     ) -> Result<Option<Block>, Error> {
-        let Some((adopted, book)) = self.ledger.rulebook_before(block).await? else {
+        let Some((adopted, rulebook)) = self.ledger.rulebook_before(block).await? else {
             return Ok(None);
         };
-        Ok(has_counter(&book, &total.declared.counter()).then_some(adopted))
+        Ok(has_counter(&rulebook, &total.declared.counter()).then_some(adopted))
     }
 
     async fn read_counter(&self, total: &PrivateTotal<'_>) -> Result<Counter, Error> {

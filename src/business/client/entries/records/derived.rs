@@ -303,7 +303,7 @@ fn earlier_guards(
         let is_written = earlier.changes.iter().any(|(written, _)| written == key);
         let mut stated = request.transaction.conditions.iter();
         let is_callers = stated.any(|(own, _)| own == key);
-        let is_input = is_total_key(key) || facts.terms.book.space_of(key).is_some();
+        let is_input = is_total_key(key) || facts.terms.rulebook.space_of(key).is_some();
         if is_input && !is_written && !is_callers {
             guards.push((key.clone(), *number));
         }

@@ -88,8 +88,10 @@ impl Entries {
 
         // A space with private fields is never forgettable, so the ledger would record the erasure
         // and reject it. The rulebooks were listed above, and a failure must not stop an erasure.
-        if let Ok(Some(book)) = Box::pin(opening.ledger.recent_rulebook()).await
-            && book.space_of(key).is_some_and(Space::has_private_fields)
+        if let Ok(Some(rulebook)) = Box::pin(opening.ledger.recent_rulebook()).await
+            && rulebook
+                .space_of(key)
+                .is_some_and(Space::has_private_fields)
         {
             return Err(Error::NothingToErase { key: key.clone() });
         }

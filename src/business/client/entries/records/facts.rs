@@ -207,11 +207,14 @@ impl Opening {
         let Some(erasure) = self.ledger.last_erasure(key).await? else {
             return Ok(Vec::new());
         };
-        let book = self
+        let rulebook = self
             .ledger
             .rulebook_before((erasure.time_us, erasure.height))
             .await?;
-        let Some(then) = book.as_ref().and_then(|(_, book)| book.space_of(key)) else {
+        let Some(then) = rulebook
+            .as_ref()
+            .and_then(|(_, rulebook)| rulebook.space_of(key))
+        else {
             return Ok(Vec::new());
         };
 

@@ -62,7 +62,7 @@ fn both(gap: Seen) -> Other {
 
 /// Returns whether `write` is one of the record that has `total`.
 fn has_total(write: &Write<'_>, total: &PrivateTotal<'_>) -> bool {
-    write.book.space_of(write.key).is_some_and(|space| {
+    write.rulebook.space_of(write.key).is_some_and(|space| {
         let mut totals = space.totals.iter();
         totals.any(|own| own.total == total.declared.total)
             && write.key[space.prefix.len()..] == total.group

@@ -19,7 +19,7 @@ impl Opening {
             State::Pending(pending) => return self.pending_other(key, pending).await,
             State::Written { depth } | State::Correction { depth } => depth,
         };
-        if let Some(total) = write.book.private_total(key) {
+        if let Some(total) = write.rulebook.private_total(key) {
             return self.total_around(&total, write, depth).await;
         }
 
@@ -45,7 +45,7 @@ impl Opening {
         key: &Bytes,
         pending: &Pending<'_>,
     ) -> Result<Other, Error> {
-        if let Some(total) = pending.book.private_total(key) {
+        if let Some(total) = pending.rulebook.private_total(key) {
             return self.pending_total(&total, pending).await;
         }
 
@@ -61,7 +61,7 @@ impl Opening {
 
         let version = self.input_version(key, None).await?;
         let before = self.value_of(&version, Some(INPUT_DEPTH)).await?;
-        let space = pending.book.space_of(key);
+        let space = pending.rulebook.space_of(key);
         let can_change = space.is_some_and(|space| space.settings.mode != Mode::Once);
         let guard = match version.entry.version {
             Some(number) if can_change && !pending.changes.contains_key(key) => {

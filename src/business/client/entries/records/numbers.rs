@@ -23,10 +23,10 @@ pub(super) fn takes_next_number(space: &Space, stated: &Object) -> bool {
 }
 
 /// Returns the space and the stated fields of each record of `all` that gets a next number.
-fn numbered_records<'a>(book: &'a Rulebook, all: &Transaction) -> Vec<(&'a Space, Object)> {
+fn numbered_records<'a>(rulebook: &'a Rulebook, all: &Transaction) -> Vec<(&'a Space, Object)> {
     let mut records = Vec::new();
     for (key, value) in &all.changes {
-        if let Some(space) = book.space_of(key)
+        if let Some(space) = rulebook.space_of(key)
             && is_keyless(key, space)
             && let Some(stated) = value.as_deref().and_then(Object::parse)
             && takes_next_number(space, &stated)
@@ -41,13 +41,13 @@ impl Entries {
     /// Returns whether a write has records whose numbers it can leave to the members.
     pub(super) async fn leaves_numbers(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         form: &Form,
         all: &Transaction,
     ) -> Result<bool, Error> {
         let is_open = |(space, _): &(&Space, Object)| space.open_field().is_some();
         let is_write = matches!(form, Form::Write | Form::Transact | Form::Update(_));
-        if !is_write || !numbered_records(book, all).iter().any(is_open) {
+        if !is_write || !numbered_records(rulebook, all).iter().any(is_open) {
             return Ok(false);
         }
 
@@ -65,13 +65,13 @@ impl Entries {
         let Some((form, all)) = split(operation).filter(|(_, all)| has_prefix(all)) else {
             return Ok(Vec::new());
         };
-        let Some(book) = Box::pin(self.rulebook()).await? else {
+        let Some(rulebook) = Box::pin(self.rulebook()).await? else {
             return Ok(Vec::new());
         };
-        let leaves_numbers = self.leaves_numbers(&book, &form, &all).await?;
+        let leaves_numbers = self.leaves_numbers(&rulebook, &form, &all).await?;
 
         let mut sequences = Vec::new();
-        for (space, stated) in numbered_records(&book, &all) {
+        for (space, stated) in numbered_records(&rulebook, &all) {
             if let Some(template) = &space.key
                 && !(leaves_numbers && space.open_field().is_some())
             {

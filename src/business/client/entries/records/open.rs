@@ -186,8 +186,12 @@ impl Opening {
         block: Block,
     ) -> Result<Option<Arc<Rulebook>>, Error> {
         let found = self.ledger.rulebook_before(block).await?;
-        let book = found.map(|(_, book)| book);
-        Ok(book.filter(|book| book.space_of(key).is_some_and(Space::has_private_fields)))
+        let rulebook = found.map(|(_, rulebook)| rulebook);
+        Ok(rulebook.filter(|rulebook| {
+            rulebook
+                .space_of(key)
+                .is_some_and(Space::has_private_fields)
+        }))
     }
 
     /// Opens the `stored` value of `key`, which was written in `block`. Returns `None` if it is not
@@ -421,7 +425,7 @@ impl Opening {
     #[crate::compiled_once]
     pub(super) async fn open_entry(&self, entry: &mut Entry) -> Result<(), Error> {
         let block = block_of(entry).unwrap_or(FUTURE);
-        let Some(book) = self.governing(&entry.key, block).await? else {
+        let Some(rulebook) = self.governing(&entry.key, block).await? else {
             return Ok(());
         };
         let stored = stored_value(entry).cloned().unwrap_or_default();
@@ -431,7 +435,7 @@ impl Opening {
 
         entry.breach = Box::pin(self.find_breach(entry, &record)).await?;
 
-        let space = book.space_of(&entry.key);
+        let space = rulebook.space_of(&entry.key);
         let fields = space.iter().flat_map(|space| &space.fields);
         let names = Vec::from_iter(fields.map(|field| field.name.as_str()));
         record.fields.sort_like(&names);

@@ -260,14 +260,14 @@ impl Opening {
     /// Returns what `sets` do to the records whose private rules can depend on that.
     pub(super) async fn effects_of_sets(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         sets: &[FieldSet],
     ) -> Result<Vec<Effect>, Error> {
         let mut reads = Vec::new();
         for set in sets {
             let fields = Object::parse(set.fields.as_bytes()).unwrap_or_default();
             for key in &set.keys {
-                let mut rules = book
+                let mut rules = rulebook
                     .space_of(key)
                     .into_iter()
                     .flat_map(|space| &space.private_rules);
@@ -310,7 +310,7 @@ impl Opening {
         terms: &Transaction,
         signers: &[String],
     ) -> Result<(), Error> {
-        let book = pending.book;
+        let rulebook = pending.rulebook;
         for (key, value) in &terms.changes {
             let seen = value.as_ref().map_or(Seen::Absent, Seen::plain);
             pending.changes.insert(key.clone(), seen);
@@ -329,13 +329,13 @@ impl Opening {
 
         for effect in &writes {
             let Effect { key, old, new, .. } = effect;
-            let Some(space) = book.space_of(key) else {
+            let Some(space) = rulebook.space_of(key) else {
                 continue;
             };
             let dispute = effect.dispute.as_ref();
 
             let mut write = Write {
-                book,
+                rulebook,
                 key,
                 old,
                 new,

@@ -215,7 +215,7 @@ impl Planner<'_> {
         let own = request.own_sets.get(key);
         let set = own.map(|own| &own.set);
         let write = Write {
-            book: facts.terms.book,
+            rulebook: facts.terms.rulebook,
             space,
             key,
             writer: facts.writer.member().unwrap_or_default(),

@@ -30,16 +30,16 @@ pub async fn derived_records(
     entries: &Entries,
     write: &Update,
 ) -> Result<Vec<DerivedRecord>, Error> {
-    let Some(book) = entries.rulebook().await? else {
+    let Some(rulebook) = entries.rulebook().await? else {
         return Ok(Vec::new());
     };
-    let private = book
+    let private = rulebook
         .spaces()
         .iter()
         .filter(|space| space.has_private_fields());
     let marked = BTreeSet::from_iter(private.map(|space| space.prefix.clone()));
     let terms = Terms {
-        book: &book,
+        rulebook: &rulebook,
         marked: &marked,
     };
 
@@ -50,7 +50,7 @@ pub async fn derived_records(
     let opening = entries.new_opening();
     let writer = entries.writer()?.own_name().await?;
     let facts = opening.facts(&request, terms, writer).boxed().await?;
-    let mut pending = Pending::new(&book);
+    let mut pending = Pending::new(&rulebook);
     let completed = opening
         .derive(&request, &facts, &mut pending)
         .boxed()

@@ -160,10 +160,10 @@ impl QueuedWrite<'_> {
         if !is_about_content {
             return error;
         }
-        let Ok(Some(book)) = self.entries.rulebook().await else {
+        let Ok(Some(rulebook)) = self.entries.rulebook().await else {
             return error;
         };
-        undeclared_in(&book, &self.operation).map_or(error, QueuedError::Undeclared)
+        undeclared_in(&rulebook, &self.operation).map_or(error, QueuedError::Undeclared)
     }
 }
 
@@ -189,11 +189,11 @@ pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
     split(operation).map(|(_, all)| all).unwrap_or_default()
 }
 
-/// Finds a key or a field that `book` lacks. Unlike the guard, it knows the private ones too.
-fn undeclared_in(book: &Rulebook, operation: &[u8]) -> Option<Undeclared> {
+/// Finds a key or a field that `rulebook` lacks. Unlike the guard, it knows the private ones too.
+fn undeclared_in(rulebook: &Rulebook, operation: &[u8]) -> Option<Undeclared> {
     let (form, all) = split(operation)?;
     for (key, value) in values_in(&all, form.sets()) {
-        let Some(space) = book.space_of(key) else {
+        let Some(space) = rulebook.space_of(key) else {
             return Some(Undeclared::Space);
         };
         let fits = |object: Object| object.names().all(|name| is_declared_in(space, name));

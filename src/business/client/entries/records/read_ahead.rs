@@ -34,7 +34,7 @@ impl PlannedSpaces {
         }
 
         let keys = facts.records.keys();
-        for space in keys.filter_map(|key| facts.terms.book.space_of(key)) {
+        for space in keys.filter_map(|key| facts.terms.rulebook.space_of(key)) {
             let past = facts.pasts.get(&space.prefix);
             let counts_erasures = past.is_some_and(|past| !past.erasable_fields.is_empty());
             spaces.insert(space.prefix.clone(), counts_erasures);

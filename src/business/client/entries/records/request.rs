@@ -47,7 +47,7 @@ pub(super) struct OwnSet {
 /// The rulebook in effect, with the ledger's word on which spaces have private fields.
 #[derive(Clone, Copy)]
 pub(super) struct Terms<'a> {
-    pub(super) book: &'a Rulebook,
+    pub(super) rulebook: &'a Rulebook,
     pub(super) marked: &'a BTreeSet<Bytes>,
 }
 
@@ -143,11 +143,11 @@ impl<'a> Terms<'a> {
     /// fields. Only the ledger's mark counts for private ones.
     pub(super) fn is_planned(&self, key: &[u8]) -> bool {
         let is_derived = |space: &Space| space.has_derived_fields() && !space.has_private_fields();
-        is_marked(self.marked, key) || self.book.space_of(key).is_some_and(is_derived)
+        is_marked(self.marked, key) || self.rulebook.space_of(key).is_some_and(is_derived)
     }
 
     pub(super) fn space_of(&self, key: &Bytes) -> Result<&'a Space, Error> {
-        let space = self.book.space_of(key);
+        let space = self.rulebook.space_of(key);
         let space = space.filter(|space| space.has_private_fields() == is_marked(self.marked, key));
         space.ok_or_else(|| undeclared(key))
     }
@@ -191,7 +191,7 @@ impl<'a> Terms<'a> {
     /// Fails if `set` would publish, for one of its keys, a value that is private for another.
     fn require_private_for_all(&self, set: &FieldSet, name: &str) -> Result<(), Error> {
         for key in &set.keys {
-            let space = self.book.space_of(key);
+            let space = self.rulebook.space_of(key);
             if !is_marked(self.marked, key) || !space.is_some_and(|own| is_private_in(own, name)) {
                 let message =
                     format!("{name} is private for another key, but would be public for this one");

@@ -86,7 +86,7 @@ impl Known {
             return Lookup::Found(None);
         };
         match self.parsed.get(&adopted) {
-            Some(book) => Lookup::Found(book.clone().map(|book| (adopted, book))),
+            Some(rulebook) => Lookup::Found(rulebook.clone().map(|rulebook| (adopted, rulebook))),
             None => Lookup::NeedsText(adopted),
         }
     }
@@ -118,9 +118,9 @@ impl Known {
         Some(found.map_or_else(Arc::default, |(_, groups)| Arc::clone(groups)))
     }
 
-    fn insert(&mut self, adopted: Block, book: Option<Rulebook>) {
-        if let Some(book) = &book {
-            let spaces = book
+    fn insert(&mut self, adopted: Block, rulebook: Option<Rulebook>) {
+        if let Some(rulebook) = &rulebook {
+            let spaces = rulebook
                 .spaces()
                 .iter()
                 .filter(|space| space.has_private_fields());
@@ -131,7 +131,7 @@ impl Known {
         if self.parsed.len() >= PARSED_MAX {
             self.parsed.clear();
         }
-        self.parsed.insert(adopted, book.map(Arc::new));
+        self.parsed.insert(adopted, rulebook.map(Arc::new));
     }
 }
 
@@ -142,7 +142,10 @@ impl Entries {
     ///
     /// Fails like [`Entries::list`].
     pub async fn rulebook(&self) -> Result<Option<Arc<Rulebook>>, Error> {
-        Ok(self.rulebook_before(FUTURE).await?.map(|(_, book)| book))
+        Ok(self
+            .rulebook_before(FUTURE)
+            .await?
+            .map(|(_, rulebook)| rulebook))
     }
 
     /// Like [`Entries::rulebook`], for the write of an [`Entry`](crate::entries::Entry) with this
@@ -157,7 +160,7 @@ impl Entries {
         height: Height,
     ) -> Result<Option<Arc<Rulebook>>, Error> {
         let found = self.rulebook_before((time_us, height.0)).await?;
-        Ok(found.map(|(_, book)| book))
+        Ok(found.map(|(_, rulebook)| rulebook))
     }
 
     /// Like [`Entries::rulebook`], but usually without a request. The result may be outdated, so it
@@ -168,7 +171,10 @@ impl Entries {
             Some((at, time_us)) if at.elapsed() < RECENT => (time_us - 1, u64::MAX),
             Some(_) | None => FUTURE,
         };
-        Ok(self.rulebook_before(block).await?.map(|(_, book)| book))
+        Ok(self
+            .rulebook_before(block)
+            .await?
+            .map(|(_, rulebook)| rulebook))
     }
 
     /// Returns the earliest time that the next block can have, as far as the last request for the
@@ -226,9 +232,9 @@ impl Entries {
                     let text = entry
                         .and_then(|entry| entry.version?.value)
                         .unwrap_or_default();
-                    let book = str::from_utf8(&text).ok();
-                    let book = book.and_then(|text| Rulebook::parse(text).ok());
-                    rulebooks.known().insert(adopted, book);
+                    let rulebook = str::from_utf8(&text).ok();
+                    let rulebook = rulebook.and_then(|text| Rulebook::parse(text).ok());
+                    rulebooks.known().insert(adopted, rulebook);
                 }
             }
         }

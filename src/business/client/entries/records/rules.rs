@@ -33,7 +33,7 @@ const REMOVED: &str = "a record that may have been removed since";
 /// One write of a record.
 #[derive(Clone, Copy)]
 pub(super) struct Write<'a> {
-    pub(super) book: &'a Rulebook,
+    pub(super) rulebook: &'a Rulebook,
     pub(super) key: &'a Bytes,
     pub(super) old: &'a Seen,
     pub(super) new: &'a Seen,
@@ -62,7 +62,7 @@ pub(super) enum Finding {
 
 /// A transaction that is being prepared.
 pub(super) struct Pending<'a> {
-    pub(super) book: &'a Rulebook,
+    pub(super) rulebook: &'a Rulebook,
     pub(super) changes: BTreeMap<Bytes, Seen>,
     /// Whether it writes a record that is in dispute.
     pub(super) is_correction: bool,
@@ -73,9 +73,9 @@ pub(super) struct Pending<'a> {
 }
 
 impl<'a> Pending<'a> {
-    pub(super) fn new(book: &'a Rulebook) -> Self {
+    pub(super) fn new(rulebook: &'a Rulebook) -> Self {
         Self {
-            book,
+            rulebook,
             changes: BTreeMap::new(),
             is_correction: false,
             leaves_numbers: false,
@@ -396,7 +396,7 @@ impl Opening {
         }
 
         for (key, (_, after)) in &seen.others {
-            let is_lacking = match write.book.private_total(key) {
+            let is_lacking = match write.rulebook.private_total(key) {
                 Some(total) => !self.has_all_writes(&total).await?,
                 // Such a rule follows references, whose records the ledger has required.
                 None => rule.is_derived && matches!(after, View::Absent),

@@ -157,23 +157,23 @@ impl SavedSums {
     }
 }
 
-/// Returns the private totals of `book` over the group with this counter.
-fn totals_over<'a>(book: &'a Rulebook, counter_key: &[u8]) -> Vec<PrivateTotal<'a>> {
+/// Returns the private totals of `rulebook` over the group with this counter.
+fn totals_over<'a>(rulebook: &'a Rulebook, counter_key: &[u8]) -> Vec<PrivateTotal<'a>> {
     let mut totals = Vec::new();
-    for declared in book.totals() {
+    for declared in rulebook.totals() {
         if declared.is_private
             && let Some(group) =
                 counter_key.strip_prefix(declared.counter().key_prefix().as_bytes())
         {
             let key = [declared.total.key_prefix().as_bytes(), group].concat();
-            totals.extend(book.private_total(&key));
+            totals.extend(rulebook.private_total(&key));
         }
     }
     totals
 }
 
-fn has_private_total(book: &Rulebook) -> bool {
-    let mut totals = book.totals();
+fn has_private_total(rulebook: &Rulebook) -> bool {
+    let mut totals = rulebook.totals();
     totals.any(|total| total.is_private)
 }
 
@@ -192,11 +192,11 @@ impl Opening {
         serde_json::from_slice(&text).ok()
     }
 
-    /// Takes over what an earlier process has saved, before the first write under `book`.
-    pub(super) fn load_sums(&self, book: &Rulebook) {
+    /// Takes over what an earlier process has saved, before the first write under `rulebook`.
+    pub(super) fn load_sums(&self, rulebook: &Rulebook) {
         let reader = &self.ledger.reader;
         let mut saved = lock(&reader.saved_sums.0);
-        if saved.is_loaded || !has_private_total(book) {
+        if saved.is_loaded || !has_private_total(rulebook) {
             return;
         }
         saved.is_loaded = true;
@@ -220,13 +220,13 @@ impl Opening {
     #[crate::compiled_once]
     pub(super) async fn save_sums(&self, pending: &Pending<'_>) {
         let reader = &self.ledger.reader;
-        if !has_private_total(pending.book) {
+        if !has_private_total(pending.rulebook) {
             return;
         }
         reader.histories.expect_writes(pending.changes.keys());
         let has_new_hints = reader.saved_sums.expect_writes(pending.changes.keys());
 
-        let bases = self.new_bases(pending.book).await;
+        let bases = self.new_bases(pending.rulebook).await;
         if bases.is_empty() && !has_new_hints {
             return;
         }
@@ -246,7 +246,7 @@ impl Opening {
 
     /// Returns the bases of the groups that this opening has read, if one is worth saving. The
     /// small groups are saved too, because their checks would need the large one's past.
-    async fn new_bases(&self, book: &Rulebook) -> Vec<Base> {
+    async fn new_bases(&self, rulebook: &Rulebook) -> Vec<Base> {
         let groups = self.groups.present().await;
         let is_due = groups.iter().any(|(id, visit, counter)| {
             let versions = lock(&visit.history).count(counter.time_us);
@@ -258,7 +258,7 @@ impl Opening {
 
         let mut bases = Vec::new();
         for (id, visit, counter) in groups {
-            let totals = totals_over(book, &id.0);
+            let totals = totals_over(rulebook, &id.0);
             if let Ok(Some(base)) = self.base_of(&totals, &visit, counter).await {
                 bases.push(base);
             }

@@ -25,7 +25,7 @@ use crate::entries::Hidden;
 
 /// One caller's write of one record.
 pub(super) struct Write<'a> {
-    pub(super) book: &'a Rulebook,
+    pub(super) rulebook: &'a Rulebook,
     pub(super) space: &'a Space,
     pub(super) key: &'a Bytes,
     /// The company that signs.
@@ -580,7 +580,9 @@ impl Write<'_> {
         for name in &group.reader_fields {
             let company = self.new.filled(name).map(serde_json::from_str::<String>);
             let is_valid = self.field(name).is_some_and(|field| match company {
-                Some(company) => company.is_ok_and(|company| self.book.can_name(field, &company)),
+                Some(company) => {
+                    company.is_ok_and(|company| self.rulebook.can_name(field, &company))
+                }
                 None => field.is_optional,
             });
             if !is_valid {

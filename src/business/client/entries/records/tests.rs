@@ -47,7 +47,7 @@ enum Pack {
     Removed,
 }
 
-fn current(book: &Rulebook, pack: Pack, writer: &str) -> Current {
+fn current(rulebook: &Rulebook, pack: Pack, writer: &str) -> Current {
     let erasures = match pack {
         Pack::Absent | Pack::Filled => 0,
         Pack::Erased(count) => count,
@@ -64,7 +64,7 @@ fn current(book: &Rulebook, pack: Pack, writer: &str) -> Current {
     let public = Bytes::from(format!("{{{PARTIES}}}"));
     let record = &mut current.record;
     record.fields = Object::parse(&public).expect("an object");
-    for (group, value) in book.spaces()[0].groups.iter().zip(["5", r#""Ada""#]) {
+    for (group, value) in rulebook.spaces()[0].groups.iter().zip(["5", r#""Ada""#]) {
         let field = group.fields[0].clone();
         let parties = group.parties(&public);
         if !parties.contains(writer) {
@@ -93,13 +93,13 @@ fn planned(
     operation: &Operation,
     earlier: Option<&[u8]>,
 ) -> Result<Plan, Error> {
-    let book = Rulebook::parse(RULEBOOK).expect("a rulebook");
-    let current = current(&book, pack, writer);
-    planned_under(&book, current, writer, operation, earlier)
+    let rulebook = Rulebook::parse(RULEBOOK).expect("a rulebook");
+    let current = current(&rulebook, pack, writer);
+    planned_under(&rulebook, current, writer, operation, earlier)
 }
 
 fn planned_under(
-    book: &Rulebook,
+    rulebook: &Rulebook,
     current: Current,
     writer: &str,
     operation: &Operation,
@@ -107,11 +107,11 @@ fn planned_under(
 ) -> Result<Plan, Error> {
     let marked = BTreeSet::from(["packs/".into()]);
     let terms = Terms {
-        book,
+        rulebook,
         marked: &marked,
     };
     let past = Past {
-        approved_groups: book.spaces()[0].groups.clone().into(),
+        approved_groups: rulebook.spaces()[0].groups.clone().into(),
         erasable_fields: ["patient".into()].into(),
     };
 
@@ -238,16 +238,16 @@ fn a_repeated_value_reaches_its_added_reader_or_the_write_is_refused() {
     let moved = RULEBOOK.replace("readers = ['holder'], erasable = true", readers);
     let earlier = Rulebook::parse(&moved).expect("a rulebook");
     let moved = moved.replace("readers = ['seller', 'buyer']", readers);
-    let book = Rulebook::parse(&moved).expect("a rulebook");
+    let rulebook = Rulebook::parse(&moved).expect("a rulebook");
     let repeat = put(r#""price":5"#);
 
     let erased = current(&earlier, Pack::Erased(1), "alice");
-    let plan = planned_under(&book, erased, "alice", &repeat, None).expect("a plan");
+    let plan = planned_under(&rulebook, erased, "alice", &repeat, None).expect("a plan");
     assert_eq!(Vec::from_iter(plan.readers()), ["alice", "carol"]);
 
     // Bob has the price, but a new part would lose the patient, whom he cannot read.
     let partly_hidden = current(&earlier, Pack::Filled, "bob");
-    let refusal = planned_under(&book, partly_hidden, "bob", &repeat, None).err();
+    let refusal = planned_under(&rulebook, partly_hidden, "bob", &repeat, None).err();
     assert!(matches!(refusal, Some(Error::Record { .. })), "{refusal:?}");
 }
 

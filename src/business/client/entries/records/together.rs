@@ -18,12 +18,12 @@ use crate::entries::{Entry, Error};
 pub(super) const LISTED_KEYS_MIN: usize = 4;
 
 /// Returns the references of `space` that its private rules follow, each with its target's prefix.
-fn followed_references<'a>(book: &'a Rulebook, space: &'a Space) -> Vec<(&'a str, &'a Bytes)> {
-    let inputs = private_inputs(book, space);
+fn followed_references<'a>(rulebook: &'a Rulebook, space: &'a Space) -> Vec<(&'a str, &'a Bytes)> {
+    let inputs = private_inputs(rulebook, space);
     let mut references = Vec::new();
     for field in &space.fields {
         if let Kind::Reference { space: name, .. } = &field.kind
-            && let Some(target) = book.spaces().iter().find(|target| target.name == *name)
+            && let Some(target) = rulebook.spaces().iter().find(|target| target.name == *name)
             && target.is_enforced()
             && inputs.contains(&target.prefix)
         {
@@ -110,11 +110,11 @@ impl Opening {
         let Some(block) = block_of(first) else {
             return Ok(wanted);
         };
-        let Some(book) = self.governing(&first.key, block).await? else {
+        let Some(rulebook) = self.governing(&first.key, block).await? else {
             return Ok(wanted);
         };
-        let space = book.space_of(&first.key).expect("it governs the key");
-        let references = followed_references(&book, space);
+        let space = rulebook.space_of(&first.key).expect("it governs the key");
+        let references = followed_references(&rulebook, space);
         if references.is_empty() {
             return Ok(wanted);
         }

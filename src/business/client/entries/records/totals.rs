@@ -43,14 +43,16 @@ impl Entries {
     /// if the reader cannot see all its records, or if one of them is in breach.
     pub(in crate::entries) async fn private_total(
         &self,
-        book: &Rulebook,
+        rulebook: &Rulebook,
         key: &[u8],
     ) -> Result<Option<Bytes>, Error> {
-        let Some(total) = book.private_total(key) else {
+        let Some(total) = rulebook.private_total(key) else {
             return Ok(None);
         };
         let opening = Opening::new(self);
-        let present = opening.pending_total(&total, &Pending::new(book)).await?;
+        let present = opening
+            .pending_total(&total, &Pending::new(rulebook))
+            .await?;
         Ok(present.before.json().cloned())
     }
 }

@@ -91,14 +91,14 @@ fn looks_like_record(value: &[u8]) -> bool {
     text.trim_ascii_start().starts_with(b"{")
 }
 
-fn first_mismatch(book: &Rulebook, values: &[(Bytes, Bytes)]) -> Option<(Bytes, Mismatch)> {
+fn first_mismatch(rulebook: &Rulebook, values: &[(Bytes, Bytes)]) -> Option<(Bytes, Mismatch)> {
     for (key, value) in values {
         // The guard checks no encrypted value, because that would cost such writes a request.
-        if is_private(key) && book.space_of(key).is_none() {
+        if is_private(key) && rulebook.space_of(key).is_none() {
             let message = Undeclared::Space.to_string();
             return Some((key.clone(), Mismatch::new(None, message)));
         }
-        if let Some(space) = book.space_of(key)
+        if let Some(space) = rulebook.space_of(key)
             && !space.is_enforced()
             && !space.fields.is_empty()
             && let Err(mismatch) = space.check_value(key, value)

@@ -193,11 +193,11 @@ impl Entries {
         seed: Digest,
         earlier: Option<&Attempt>,
     ) -> Result<Plan, Error> {
-        let (book, writer) = try_join(self.rulebook(), self.writer()?.own_name()).await?;
-        let book = book.ok_or_else(|| undeclared(&Bytes::new()))?;
+        let (rulebook, writer) = try_join(self.rulebook(), self.writer()?.own_name()).await?;
+        let rulebook = rulebook.ok_or_else(|| undeclared(&Bytes::new()))?;
 
         let terms = Terms {
-            book: &book,
+            rulebook: &rulebook,
             marked,
         };
         let request = Request::new(
@@ -208,7 +208,7 @@ impl Entries {
         )?;
 
         let opening = self.new_opening();
-        opening.load_sums(&book);
+        opening.load_sums(&rulebook);
         if let Some(known) = &self.facts {
             for key in request.records(terms) {
                 if let Some(record) = known.records.get(&key) {
@@ -221,9 +221,10 @@ impl Entries {
         let mut facts = opening.facts(&request, terms, writer).boxed().await?;
         self.writer()?.planned_spaces.remember(&facts);
 
-        let mut pending = Pending::new(&book);
+        let mut pending = Pending::new(&rulebook);
         if earlier.is_none() {
-            let leaves_numbers = self.leaves_numbers(&book, &request.form, &request.transaction);
+            let leaves_numbers =
+                self.leaves_numbers(&rulebook, &request.form, &request.transaction);
             pending.leaves_numbers = leaves_numbers.await?;
         }
         facts.completed = match (&request.earlier, earlier) {
@@ -254,7 +255,7 @@ impl Entries {
 
         // A rule can read any key, so what it needs is known only while it runs.
         let mut effects = std::mem::take(&mut plan.effects);
-        effects.extend(opening.effects_of_sets(&book, &request.sets).await?);
+        effects.extend(opening.effects_of_sets(&rulebook, &request.sets).await?);
         let signers = std::iter::once(&facts.writer).chain(&request.cosigners);
         let signers = Vec::from_iter(signers.map(ToString::to_string));
         opening

@@ -161,10 +161,10 @@ impl World {
     /// Returns what each company gets from a list and an export of the space around `prefix`.
     async fn answers_about(&self, prefix: &str) -> Result<Vec<String>> {
         self.observer.make_block().await?;
-        let book = self.observer.stored.rulebook().await?;
-        let space = book
+        let rulebook = self.observer.stored.rulebook().await?;
+        let space = rulebook
             .as_ref()
-            .and_then(|book| book.space_of(prefix.as_bytes()));
+            .and_then(|rulebook| rulebook.space_of(prefix.as_bytes()));
         let space = space.map_or(prefix.as_bytes(), |space| &space.prefix);
         let space = str::from_utf8(space)?;
 
@@ -249,10 +249,10 @@ impl World {
         let is_nested = above.is_some_and(|above| self.model.records.contains_key(above));
 
         let mut prefixes = vec![prefix.as_bytes().to_vec()];
-        let book = self.observer.stored.rulebook().await?;
-        if let Some(space) = book
+        let rulebook = self.observer.stored.rulebook().await?;
+        if let Some(space) = rulebook
             .as_ref()
-            .and_then(|book| book.space_of(prefix.as_bytes()))
+            .and_then(|rulebook| rulebook.space_of(prefix.as_bytes()))
             && !is_nested
         {
             let name = &prefix[space.prefix.len()..];

@@ -309,9 +309,9 @@ impl<'a> Copies<'a> {
     }
 
     async fn on_write(&mut self, change: &Change) -> Result<bool, Halt> {
-        let book = self.declarations.rulebook();
+        let rulebook = self.declarations.rulebook();
         let value = change.value.as_deref();
-        self.figures.on_write(book, &change.stored_key, value);
+        self.figures.on_write(rulebook, &change.stored_key, value);
 
         let plan = self.plan;
         let mut has_changed = false;
@@ -565,8 +565,8 @@ impl<'a> Copies<'a> {
         }
         self.schedule.run(client, saved, &mut changed).await?;
 
-        let book = self.declarations.rulebook();
-        Box::pin(self.figures.run(client, book, saved.next, &mut changed)).await?;
+        let rulebook = self.declarations.rulebook();
+        Box::pin(self.figures.run(client, rulebook, saved.next, &mut changed)).await?;
         saved.save(client).await?;
         Ok(changed)
     }

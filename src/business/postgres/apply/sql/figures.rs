@@ -109,15 +109,20 @@ impl<'a> FigureViews<'a> {
     }
 
     /// Notes that `key` has got the `value`, or has been deleted.
-    pub(super) fn on_write(&mut self, book: Option<&Rulebook>, key: &[u8], value: Option<&[u8]>) {
-        let (Some(book), Some(spaces)) = (book, &mut self.spaces) else {
+    pub(super) fn on_write(
+        &mut self,
+        rulebook: Option<&Rulebook>,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) {
+        let (Some(rulebook), Some(spaces)) = (rulebook, &mut self.spaces) else {
             return;
         };
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             if let Some(work) = spaces.get_mut(&space.name)
                 && let Some(keys) = &mut work.keys
             {
-                match book.figures_changed_by(space, key, value) {
+                match rulebook.figures_changed_by(space, key, value) {
                     Some(changed) => keys.extend(changed),
                     None => work.keys = None,
                 }
@@ -126,11 +131,11 @@ impl<'a> FigureViews<'a> {
     }
 
     /// Notes that records may have changed without an event for each.
-    pub(super) fn on_reload(&mut self, book: Option<&Rulebook>, reload: &Reload) {
-        let (Some(book), Some(spaces)) = (book, &mut self.spaces) else {
+    pub(super) fn on_reload(&mut self, rulebook: Option<&Rulebook>, reload: &Reload) {
+        let (Some(rulebook), Some(spaces)) = (rulebook, &mut self.spaces) else {
             return;
         };
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             let sources = space.totals.iter().map(|declared| &declared.total.source);
             let mut prefixes = sources.chain([&space.prefix]);
             if let Some(work) = spaces.get_mut(&space.name)
@@ -155,18 +160,18 @@ impl<'a> FigureViews<'a> {
     pub(super) async fn run(
         &mut self,
         client: &Client,
-        book: Option<&Rulebook>,
+        rulebook: Option<&Rulebook>,
         next: u64,
         changed: &mut BTreeSet<String>,
     ) -> Result<(), Halt> {
         if self.spaces.is_none() {
-            self.spaces = Some(begin(client, book).await?);
+            self.spaces = Some(begin(client, rulebook).await?);
         }
-        let (Some(book), Some(spaces)) = (book, &mut self.spaces) else {
+        let (Some(rulebook), Some(spaces)) = (rulebook, &mut self.spaces) else {
             return Ok(());
         };
 
-        for space in book.spaces() {
+        for space in rulebook.spaces() {
             let start = Instant::now();
             let Some(work) = spaces.get_mut(&space.name) else {
                 continue;
@@ -175,7 +180,7 @@ impl<'a> FigureViews<'a> {
                 continue;
             }
 
-            let outcome = refresh(self.plan, client, book, space, work, next).await?;
+            let outcome = refresh(self.plan, client, rulebook, space, work, next).await?;
             let mark = if let Err(why) = outcome {
                 if work.retry_at.is_none() {
                     let warning = format!("ledger.{}_totals is behind, because {why}", space.name);
@@ -196,10 +201,13 @@ impl<'a> FigureViews<'a> {
     }
 }
 
-/// Marks all figures as behind, and returns the work for the spaces of `book` that have some.
-async fn begin(client: &Client, book: Option<&Rulebook>) -> Result<BTreeMap<String, Work>, Halt> {
+/// Marks all figures as behind, and returns the work for the spaces of `rulebook` that have some.
+async fn begin(
+    client: &Client,
+    rulebook: Option<&Rulebook>,
+) -> Result<BTreeMap<String, Work>, Halt> {
     let mut spaces = BTreeMap::new();
-    for space in book.map_or(&[][..], Rulebook::spaces) {
+    for space in rulebook.map_or(&[][..], Rulebook::spaces) {
         if !space.figures.is_empty() {
             spaces.insert(space.name.clone(), Work::all());
         }
@@ -219,7 +227,7 @@ async fn begin(client: &Client, book: Option<&Rulebook>) -> Result<BTreeMap<Stri
 async fn refresh(
     plan: &Plan<'_>,
     client: &Client,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     space: &Space,
     work: &mut Work,
     next: u64,
@@ -234,7 +242,7 @@ async fn refresh(
     let keys = keys.filter(|keys| keys.len() <= SINGLE_READS_MAX);
 
     plan.ledger.entries.include_executed(next);
-    let mut read = match Box::pin(read(plan, book, space, keys.as_ref())).await {
+    let mut read = match Box::pin(read(plan, rulebook, space, keys.as_ref())).await {
         Ok(read) if read.sequence >= next => read,
         Ok(_) => return Ok(Err("the members cannot prove the newest writes yet".into())),
         Err(error) => return Ok(Err(error.to_string())),
@@ -260,7 +268,7 @@ async fn refresh(
 /// Reads the figures of `keys`, or else of all records of `space`.
 async fn read(
     plan: &Plan<'_>,
-    book: &Rulebook,
+    rulebook: &Rulebook,
     space: &Space,
     keys: Option<&BTreeSet<Bytes>>,
 ) -> Result<Rows, entries::Error> {
@@ -279,7 +287,9 @@ async fn read(
     records.retain(|entry| !matches!(entry.content, Content::Absent | Content::Closed));
 
     let keys = Vec::from_iter(records.iter().map(|entry| entry.key.clone()));
-    let tallies = entries.tallies(book, space, &keys, Periods::All).await?;
+    let tallies = entries
+        .tallies(rulebook, space, &keys, Periods::All)
+        .await?;
 
     let mut rows = Rows {
         sequence: tallies.sequence,

@@ -6,7 +6,8 @@
 //! Invariants:
 //! - A statement is added only if the current identity of the company that it concerns signed it.
 //!   Tested by `only_a_newer_grant_of_the_clients_own_member_changes_its_scopes`.
-//! - There is at most one statement for each key that the ledger has named. Enforced by `Book`.
+//! - There is at most one statement for each key that the ledger has named. Enforced by
+//!   `StatementSet`.
 //! - A grant counts only while its key has the name that it had when the grant was signed. Tested
 //!   by `a_grant_does_not_outlive_its_naming_or_its_ledger`.
 
@@ -67,16 +68,16 @@ impl<T: Statement> Signed<T> {
 
 /// The newest statements of all companies.
 #[derive(Clone, Debug)]
-pub(super) struct Book {
+pub(super) struct StatementSet {
     chain: Digest,
     addresses: BTreeMap<PublicKey, Signed<ApiAddress>>,
     grants: BTreeMap<PublicKey, Signed<ClientGrant>>,
-    /// The number of changes since the book was loaded.
+    /// The number of changes since the set was loaded.
     version: u64,
 }
 
-impl Book {
-    /// Restores the [`Book::texts`] that this member saved. It skips damaged statements and those
+impl StatementSet {
+    /// Restores the [`StatementSet::texts`] that this member saved. It skips damaged statements and those
     /// of a predecessor ledger. Their issuers were checked when they were added.
     pub(super) fn load(chain: Digest, texts: &[String]) -> Self {
         fn valid<T: Statement>(text: &str, chain: &Digest) -> Option<Signed<T>> {
