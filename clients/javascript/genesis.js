@@ -8,11 +8,11 @@ import { hash, sha256 } from "./crypto.js";
 import { need } from "./errors.js";
 import { isWide, parseExactly } from "./json.js";
 
-/** @typedef {{height: number, digest: string}} Link A block. */
+/** @typedef {{height: number, digest: string}} BlockRef A block. */
 /**
  * @typedef {{version: number, chain: string, height: number, view: number, previous: string,
  *   body: string, receipts: {size: number, root: string}, state: string | null,
- *   timestamp_us: number, checkpoint: Link, reconfiguration: Link}} Header
+ *   timestamp_us: number, checkpoint: BlockRef, reconfiguration: BlockRef}} Header
  */
 /**
  * @typedef {object} Genesis
@@ -24,7 +24,7 @@ import { isWide, parseExactly } from "./json.js";
  * @property {number} transactionBytesMax
  * @property {number} batchBytesMax
  * @property {{name: string, identity: string, key: string | null}[]} founders
- * @property {Link} block The block at height 0.
+ * @property {BlockRef} block The block at height 0.
  */
 
 const ZERO = "00".repeat(32);
@@ -131,14 +131,14 @@ function fieldsOf(document, given) {
 /** @param {Header} header */
 export function headerDigest(header) {
   const digest = (/** @type {string} */ digits) => unhex(digits, 32);
-  const link = (/** @type {Link} */ to) => join([uint(64, to.height), digest(to.digest)]);
+  const blockRef = (/** @type {BlockRef} */ to) => join([uint(64, to.height), digest(to.digest)]);
   const time = isWide(header.timestamp_us) ? BigInt(header.timestamp_us) : header.timestamp_us;
   const fields = [
     [uint(8, header.version), digest(header.chain), uint(64, header.height), uint(64, header.view)],
     [digest(header.previous), digest(header.body)],
     [uint(64, header.receipts.size), digest(header.receipts.root)],
     header.state === null ? [[0], digest(ZERO)] : [[1], digest(header.state)],
-    [uint(64, time), link(header.checkpoint), link(header.reconfiguration)],
+    [uint(64, time), blockRef(header.checkpoint), blockRef(header.reconfiguration)],
   ];
   return hex(hash("header", ...fields.flat()));
 }

@@ -832,7 +832,7 @@ export class Client {
 export type Proof = string | object;
 
 /** A reference to a block. */
-export interface Link {
+export interface BlockRef {
   height: number;
   digest: string;
 }
@@ -849,7 +849,7 @@ export interface Genesis {
   batchBytesMax: number;
   founders: { name: string; identity: string; key: string | null }[];
   /** The block at height 0. */
-  block: Link;
+  block: BlockRef;
 }
 
 export interface Header {
@@ -862,8 +862,8 @@ export interface Header {
   receipts: { size: number; root: string };
   state: string | null;
   timestamp_us: number;
-  checkpoint: Link;
-  reconfiguration: Link;
+  checkpoint: BlockRef;
+  reconfiguration: BlockRef;
 }
 
 export interface Certificate {
@@ -877,7 +877,7 @@ export interface View {
   number: number;
   chain: string;
   seats: { id: string; name: string; key: string | null }[];
-  opened: Link;
+  opened: BlockRef;
 }
 
 /** Verifies the proofs of one ledger. Every method throws `ProofError` if its input is invalid. */

@@ -100,7 +100,7 @@ export class WholePages {
     });
     this.rows = read.flatMap((page) => (page.isLeaf ? page.rows : []));
     this.#given = read.map(({ digest }) => digest);
-    this.#root = link(root, new Map(read.map((page) => [page.digest, page])), DEPTH_MAX);
+    this.#root = attach(root, new Map(read.map((page) => [page.digest, page])), DEPTH_MAX);
   }
 
   /** The body of the row of `key`. @param {Uint8Array} key */
@@ -145,11 +145,11 @@ export class WholePages {
  * @param {string} digest @param {Map<string, Page>} pages @param {number} levels
  * @returns {Page | null}
  */
-function link(digest, pages, levels) {
+function attach(digest, pages, levels) {
   const page = pages.get(digest);
   if (!page || levels === 0) return null;
   if (!page.isLeaf || page.rows.length > 0) pages.delete(digest);
-  if (!page.isLeaf) page.below = page.rows.map((row) => link(hex(row.body()), pages, levels - 1));
+  if (!page.isLeaf) page.below = page.rows.map((row) => attach(hex(row.body()), pages, levels - 1));
   return page;
 }
 

@@ -8,10 +8,11 @@ import { hash, isSigned } from "./crypto.js";
 import { need } from "./errors.js";
 import { headerDigest, statement } from "./genesis.js";
 
-/** @import { Genesis, Header, Link } from "./genesis.js" */
+/** @import { BlockRef, Genesis, Header } from "./genesis.js" */
 /** @typedef {{id: string, name: string, key: string | null}} Seat */
 /**
- * @typedef {{number: number, chain: string, seats: Seat[], opened: Link, members?: number}} View
+ * @typedef {{number: number, chain: string, seats: Seat[], opened: BlockRef,
+ *   members?: number}} View
  *   After view 0, `members` counts the members with and without a seat.
  */
 /**
@@ -172,7 +173,7 @@ export class ViewChain {
 
 /** @param {Reader} reader @returns {Header} */
 export function readHeader(reader) {
-  const link = () => ({ height: reader.uint(64), digest: reader.digest() });
+  const blockRef = () => ({ height: reader.uint(64), digest: reader.digest() });
   return {
     version: reader.uint(8),
     chain: reader.digest(),
@@ -183,8 +184,8 @@ export function readHeader(reader) {
     receipts: { size: reader.uint(64), root: reader.digest() },
     state: reader.flag() ? reader.digest() : null,
     timestamp_us: reader.wide(),
-    checkpoint: link(),
-    reconfiguration: link(),
+    checkpoint: blockRef(),
+    reconfiguration: blockRef(),
   };
 }
 

@@ -86,7 +86,7 @@ fn steps(
             view: view.id(),
             previous: before.digest(),
             body: body.root(),
-            reconfiguration: consortium::blocks::Link {
+            reconfiguration: consortium::blocks::BlockRef {
                 height: opened.0,
                 digest: opened.1,
             },

@@ -18,7 +18,7 @@ use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature,
 use serde::{Deserialize, Serialize};
 
 use super::genesis::{ADDRESS_BYTES_MAX, NAME_BYTES_MAX};
-use super::header::Link;
+use super::header::BlockRef;
 use super::proposal::FORMAT_VERSION;
 
 /// The maximum number of batches in one block.
@@ -83,14 +83,14 @@ pub struct Freeze {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beacon {
     /// The block that froze the member list.
-    pub freeze: Link,
+    pub freeze: BlockRef,
     /// The current committee's threshold signature over the block that froze the member list.
     pub signature: Bytes,
 }
 
 impl Beacon {
     /// Returns the message that a committee signs for the beacon once the member list is frozen.
-    pub fn statement(chain: &Digest, view: ViewId, freeze: &Link) -> SignBytes {
+    pub fn statement(chain: &Digest, view: ViewId, freeze: &BlockRef) -> SignBytes {
         SignBytes::new(Tag::Beacon, chain)
             .u64(view.0)
             .u64(freeze.height.0)
@@ -400,7 +400,7 @@ impl Writer {
 
     fn assemble(&mut self, assemble: &Assemble) -> &mut Self {
         let beacon = assemble.beacon.as_ref();
-        let freeze = beacon.map_or(Link::default(), |beacon| beacon.freeze);
+        let freeze = beacon.map_or(BlockRef::default(), |beacon| beacon.freeze);
         self.u64(assemble.next.0)
             .u8(beacon.is_some().into())
             .u64(freeze.height.0)

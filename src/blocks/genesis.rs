@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::body::Body;
 use super::checkpoint_rules::CheckpointRules;
 use super::genesis_file::{GenesisFile, split_format};
-use super::header::{Header, Link, ReceiptRoot};
+use super::header::{BlockRef, Header, ReceiptRoot};
 use super::predecessor::Predecessor;
 use super::proposal::FORMAT_VERSION;
 use super::transaction::{GROUP_OVERHEAD_BYTES, GROUP_TRANSACTIONS_MAX};
@@ -601,8 +601,8 @@ impl Genesis {
             },
             state: None,
             timestamp_us: self.founded_us,
-            checkpoint: Link::default(),
-            reconfiguration: Link::default(),
+            checkpoint: BlockRef::default(),
+            reconfiguration: BlockRef::default(),
         }
     }
 }

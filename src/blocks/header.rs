@@ -1,4 +1,4 @@
-//! Block headers and the rule that links each header to its parent.
+//! Block headers and the rule by which each header follows its parent.
 //!
 //! Members vote on proposals, and each member then computes the header by executing the decided
 //! proposals in height order. A header is therefore a deterministic function of the decided prefix.
@@ -24,7 +24,7 @@ pub struct ReceiptRoot {
 
 /// A reference to a block by its height and header digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Link {
+pub struct BlockRef {
     /// The height of the block.
     pub height: Height,
     /// The digest of the block's header.
@@ -54,14 +54,14 @@ pub struct Header {
     /// The block time in microseconds since the Unix epoch. It strictly increases along the chain.
     pub timestamp_us: u64,
     /// The latest checkpoint block below this one, or genesis if there is none.
-    pub checkpoint: Link,
+    pub checkpoint: BlockRef,
     /// The latest reconfiguration block below this one, or genesis if there is none.
-    pub reconfiguration: Link,
+    pub reconfiguration: BlockRef,
 }
 
 /// The reason why a header is not a valid child of another header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LinkError {
+pub enum HeaderChainError {
     /// The heights are not consecutive. This is not a fault, and the caller should fetch the
     /// missing blocks.
     #[error("height {got} does not follow {tip}")]
@@ -85,7 +85,7 @@ pub enum LinkError {
         want: Digest,
     },
     /// A field is inconsistent with the parent header: the view, the timestamp, the receipt log, or
-    /// the link to the latest checkpoint or reconfiguration. The sender is faulty.
+    /// the reference to the latest checkpoint or reconfiguration. The sender is faulty.
     #[error("the field '{field}' of block {height} is inconsistent with the previous block")]
     Step {
         /// The height of the offered header.
@@ -110,43 +110,44 @@ impl Header {
         hasher.update(&[self.state.is_some().into()]);
         hasher.update(self.state.unwrap_or_default().as_bytes());
         hasher.update(&self.timestamp_us.to_le_bytes());
-        for link in [&self.checkpoint, &self.reconfiguration] {
-            hasher.update(&link.height.0.to_le_bytes());
-            hasher.update(link.digest.as_bytes());
+        for block_ref in [&self.checkpoint, &self.reconfiguration] {
+            hasher.update(&block_ref.height.0.to_le_bytes());
+            hasher.update(block_ref.digest.as_bytes());
         }
         hasher.finish()
     }
 
     /// Checks that this header is a valid child of `parent`, whose digest is `parent_digest`.
-    pub fn follows(&self, parent: &Header, parent_digest: &Digest) -> Result<(), LinkError> {
+    pub fn follows(&self, parent: &Header, parent_digest: &Digest) -> Result<(), HeaderChainError> {
         if self.height != parent.height.next() {
-            return Err(LinkError::Gap {
+            return Err(HeaderChainError::Gap {
                 tip: parent.height,
                 got: self.height,
             });
         }
         if self.chain != parent.chain || self.version != FORMAT_VERSION {
-            return Err(LinkError::OtherChain);
+            return Err(HeaderChainError::OtherChain);
         }
 
         let height = self.height;
         if self.previous != *parent_digest {
-            return Err(LinkError::Parent {
+            return Err(HeaderChainError::Parent {
                 height,
                 got: self.previous,
                 want: *parent_digest,
             });
         }
 
-        let before = Link {
+        let before = BlockRef {
             height: parent.height,
             digest: *parent_digest,
         };
 
-        // A header links to the latest checkpoint block and to the latest reconfiguration block
-        // below it. Each of these links must therefore either equal the parent's link or point to
+        // A header refers to the latest checkpoint block and to the latest reconfiguration block
+        // below it. Each of these references must therefore either equal the parent's or point to
         // the parent itself.
-        let moves = |link: &Link, held: &Link| *link == *held || *link == before;
+        let moves =
+            |block_ref: &BlockRef, held: &BlockRef| *block_ref == *held || *block_ref == before;
 
         // The view number increases if and only if the parent is a reconfiguration block.
         let is_next_view = self.view == parent.view.next()
@@ -170,7 +171,7 @@ impl Header {
             ),
         ];
         match steps.iter().find(|(_, is_right)| !is_right) {
-            Some((field, _)) => Err(LinkError::Step { height, field }),
+            Some((field, _)) => Err(HeaderChainError::Step { height, field }),
             None => Ok(()),
         }
     }

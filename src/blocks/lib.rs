@@ -55,7 +55,7 @@ pub use genesis::{
     ADDRESS_BYTES_MAX, Bounds, Clients, Founder, GENESIS_VERSION, Genesis, GenesisError,
     LISTED_CLIENTS_MAX, NAME_BYTES_MAX, Parameters, is_address, is_name, is_signer_name,
 };
-pub use header::{Header, Link, LinkError, ReceiptRoot};
+pub use header::{BlockRef, Header, HeaderChainError, ReceiptRoot};
 pub use ledger_rules::LedgerRules;
 pub use outcome::{OUTCOME_BYTES_MAX, Outcome};
 pub use predecessor::Predecessor;

@@ -1,8 +1,8 @@
-//! The link from a successor ledger to the ledger that it replaces.
+//! The reference from a successor ledger to the ledger that it replaces.
 //!
 //! A ledger stops permanently if it loses more than f committee members. Operators can then found a
-//! successor that starts from the last state. The link is part of the successor's chain ID, so a
-//! client that pins that ID also pins the state from which the successor started.
+//! successor that starts from the last state. The reference is part of the successor's chain ID, so
+//! a client that pins that ID also pins the state from which the successor started.
 
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SignBytes};
@@ -24,7 +24,7 @@ pub struct Predecessor {
 }
 
 impl Predecessor {
-    /// Appends the link to the bytes that are hashed into the chain ID.
+    /// Appends the reference to the bytes that are hashed into the chain ID.
     pub(super) fn write(&self, bytes: SignBytes) -> SignBytes {
         bytes
             .u8(1)

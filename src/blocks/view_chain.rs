@@ -22,7 +22,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::body::{BodyError, Reconfiguration};
 use super::codec::{self, DecodeError};
 use super::genesis::Genesis;
-use super::header::{Header, Link};
+use super::header::{BlockRef, Header};
 use super::proposal::{FORMAT_VERSION, PROPOSAL_BYTES_MAX};
 use super::reconfiguration::ReconfigurationError;
 
@@ -127,8 +127,9 @@ pub enum StepError {
         /// The view in the block's header.
         got: ViewId,
     },
-    /// The header's link to the latest reconfiguration block is wrong, or the header's height is
-    /// not above that block. The link must point to the block that started the header's view.
+    /// The header's reference to the latest reconfiguration block is wrong, or the header's height
+    /// is not above that block. The reference must point to the block that started the header's
+    /// view.
     #[error(
         "the view's reconfiguration block does not link to the block that started the previous \
          view"
@@ -181,9 +182,9 @@ impl Seated {
 /// resumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChain {
-    /// The genesis block. A header normally links to the latest reconfiguration block. View 0 has
-    /// none, so its headers link to the genesis block instead.
-    genesis: Link,
+    /// The genesis block. A header normally refers to the latest reconfiguration block. View 0 has
+    /// none, so its headers refer to the genesis block instead.
+    genesis: BlockRef,
     /// Consecutive views, and never none.
     seated: Vec<Seated>,
     /// The number of members in the newest view, including those outside the committee.
@@ -202,7 +203,7 @@ impl ViewChain {
         let members = founders.map(|founder| (founder.identity, founder.name.clone()));
         let header = genesis.header();
         Ok(Self {
-            genesis: Link {
+            genesis: BlockRef {
                 height: header.height,
                 digest: header.digest(),
             },
@@ -378,8 +379,8 @@ impl ViewChain {
             return Err(StepError::OtherView { got: header.view });
         }
 
-        // The link makes the views one chain: the block must follow the very block that started its
-        // own view.
+        // The reference makes the views one chain: the block must follow the very block that
+        // started its own view.
         let opened = self.opened_by(ending);
         if header.reconfiguration != opened || header.height <= ending.opening().height {
             return Err(StepError::OtherOpening);
@@ -402,17 +403,17 @@ impl ViewChain {
 
     /// Returns the block that started view `id` (genesis for view 0), if that view has been
     /// verified.
-    pub fn opened(&self, id: ViewId) -> Option<Link> {
+    pub fn opened(&self, id: ViewId) -> Option<BlockRef> {
         Some(self.opened_by(&self.get(id)?.view))
     }
 
-    /// Returns the block that started `view`. Every header of that view links to it as the latest
+    /// Returns the block that started `view`. Every header of that view refers to it as the latest
     /// reconfiguration.
-    fn opened_by(&self, view: &View) -> Link {
+    fn opened_by(&self, view: &View) -> BlockRef {
         let Opening { height, digest } = view.opening();
         match view.id() {
             ViewId(0) => self.genesis,
-            ViewId(_) => Link { height, digest },
+            ViewId(_) => BlockRef { height, digest },
         }
     }
 }

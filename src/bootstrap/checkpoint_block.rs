@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use consortium_blocks::body::Checkpoint;
-use consortium_blocks::{Body, Header, Link};
+use consortium_blocks::{BlockRef, Body, Header};
 use consortium_committee::{Height, MemberId};
 use consortium_machine::{Span, Time};
 use rand::RngExt as _;
@@ -38,20 +38,20 @@ pub(super) struct Find {
 }
 
 impl Find {
-    fn link(&self) -> Link {
+    fn block_ref(&self) -> BlockRef {
         self.anchor.header.checkpoint
     }
 }
 
 impl Bootstrap {
     pub(super) fn begin_find(&mut self, now: Time, anchor: Fresh, out: &mut Out) {
-        let link = anchor.header.checkpoint;
-        if link.height == Height(0) || link.height <= self.options.local {
+        let block_ref = anchor.header.checkpoint;
+        if block_ref.height == Height(0) || block_ref.height <= self.options.local {
             self.replay(anchor, out);
             return;
         }
 
-        self.sought.push_back(link.digest);
+        self.sought.push_back(block_ref.digest);
         if self.sought.len() > SOUGHT_MAX {
             self.sought.pop_front();
         }
@@ -84,7 +84,7 @@ impl Bootstrap {
             return;
         }
 
-        let link = find.link();
+        let block_ref = find.block_ref();
         let mut open: Vec<MemberId> = self
             .peers
             .keys()
@@ -105,7 +105,7 @@ impl Bootstrap {
             if let State::Checkpoint(find) = &mut self.state {
                 find.asked.insert(who);
             }
-            self.ask(who, Ask::Checkpoint(link), out);
+            self.ask(who, Ask::Checkpoint(block_ref), out);
         }
     }
 
@@ -123,13 +123,13 @@ impl Bootstrap {
             return; // Another peer has already responded.
         };
 
-        let link = find.link();
-        let is_named = header.height == link.height && header.digest() == link.digest;
+        let block_ref = find.block_ref();
+        let is_named = header.height == block_ref.height && header.digest() == block_ref.digest;
         if !is_named {
             // A late response to an earlier request is not a fault.
             let is_earlier = self.sought.contains(&header.digest());
             if find.asked.contains(&from) && !is_earlier {
-                self.ban(now, from, Misdeed::Checkpoint(link), out);
+                self.ban(now, from, Misdeed::Checkpoint(block_ref), out);
             } else {
                 self.stray(now, from, out);
             }
@@ -138,7 +138,7 @@ impl Bootstrap {
 
         let body = Body::Checkpoint(body);
         if body.root() != header.body {
-            self.ban(now, from, Misdeed::Checkpoint(link), out);
+            self.ban(now, from, Misdeed::Checkpoint(block_ref), out);
             return;
         }
         let Body::Checkpoint(body) = body else {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::body::{Checkpoint, Reconfiguration};
-use consortium_blocks::{Genesis, Header, Link, Step, ViewChainError};
+use consortium_blocks::{BlockRef, Genesis, Header, Step, ViewChainError};
 use consortium_checkpoint::{Leaf, Lie, Manifest, ManifestError, Page};
 use consortium_committee::{Certificate, Height, MemberId, Taken, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
@@ -119,7 +119,7 @@ pub enum HeldError {
     },
 }
 
-/// The goal of a download: a recent certified block, and the checkpoint to which its header links.
+/// The goal of a download: a recent certified block, and the checkpoint to which its header refers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// The recent certified block.
@@ -322,7 +322,7 @@ pub enum Event {
 /// A completely downloaded snapshot and the blocks that authenticate it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembled {
-    /// The recent certified block and the checkpoint block to which it links.
+    /// The recent certified block and the checkpoint block to which it refers.
     pub target: Target,
     /// The ordered list of segments, whose contents are stored on disk by digest.
     pub manifest: Arc<Manifest>,
@@ -353,7 +353,7 @@ pub enum Misdeed {
     Anchor(&'static str),
     /// A block is not the requested checkpoint.
     #[error("a block that is not the checkpoint at height {}", .0.height)]
-    Checkpoint(Link),
+    Checkpoint(BlockRef),
     /// The peer sent an invalid manifest page, an invalid snapshot segment, or an invalid bitmap of
     /// the segments that it has.
     #[error("{0}")]

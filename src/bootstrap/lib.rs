@@ -18,7 +18,8 @@
 //!    nonce. A quorum of responses shows that the view is current, because the keys of an ended
 //!    view are erased. The highest of these blocks is the *anchor*. Without a quorum, the walk
 //!    resumes.
-//! 4. *Checkpoint.* The anchor's header links to the latest checkpoint block by digest, so any peer
+//! 4. *Checkpoint.* The anchor's header refers to the latest checkpoint block by digest, so any
+//! peer
 //!    can supply it. If there is none, or the local ledger already reaches its snapshot, replaying
 //!    blocks is enough ([`Event::Replay`]).
 //! 5. *Gather.* The snapshot is downloaded from all peers in parallel and verified segment by

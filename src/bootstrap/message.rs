@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use consortium_blocks::body::Checkpoint;
-use consortium_blocks::{Header, Link, SEGMENT_BYTES_MAX, STEP_BYTES_MAX, Step};
+use consortium_blocks::{BlockRef, Header, SEGMENT_BYTES_MAX, STEP_BYTES_MAX, Step};
 use consortium_checkpoint::assembler::ASK_SEGMENTS_MAX;
 use consortium_checkpoint::{Holding, MANIFEST_LEAVES_MAX, PAGE_LEAVES, Page};
 use consortium_committee::{AnchorVote, Certificate, Height, Nonce, ViewId};
@@ -42,7 +42,7 @@ pub enum Ask {
     /// view.
     Anchor(ViewId, Nonce),
     /// Requests the checkpoint block with this height and digest.
-    Checkpoint(Link),
+    Checkpoint(BlockRef),
     /// Asks which segments of this manifest the peer has. It also asks the peer not to prune the
     /// snapshot for a while.
     Holding(Digest),

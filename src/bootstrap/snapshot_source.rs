@@ -63,8 +63,8 @@ pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
             vec![steps(source, ViewId(view.0.max(1)), source.newest())]
         }
         Ask::Anchor(..) => Vec::new(),
-        Ask::Checkpoint(link) => match source.checkpoint(link.height) {
-            Some(block) if block.0.digest() == link.digest => {
+        Ask::Checkpoint(block_ref) => match source.checkpoint(block_ref.height) {
+            Some(block) if block.0.digest() == block_ref.digest => {
                 vec![Answer::Checkpoint(Box::new(block))]
             }
             _ => Vec::new(),

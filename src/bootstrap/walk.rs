@@ -221,7 +221,9 @@ impl Bootstrap {
             Found::Fork(step) => {
                 let view = step.body.next;
                 let ours = self.chain.opened(view);
-                let ours = ours.map_or(consortium_crypto::Digest::ZERO, |link| link.digest);
+                let ours = ours.map_or(consortium_crypto::Digest::ZERO, |block_ref| {
+                    block_ref.digest
+                });
                 let theirs = step.header.digest();
                 self.enter(State::Stuck, out);
                 out.emit(Event::Forked {
@@ -285,7 +287,7 @@ impl Bootstrap {
         let leaves_trail = |step: &&Step| {
             let trail = self.trail.as_ref();
             let expected = trail.and_then(|trail| trail.opened(step.header.view.next()));
-            expected.is_some_and(|link| link.digest != step.header.digest())
+            expected.is_some_and(|block_ref| block_ref.digest != step.header.digest())
         };
         if let Some(step) = steps.iter().find(leaves_trail) {
             let view = step.header.view.next();

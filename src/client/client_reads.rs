@@ -14,7 +14,7 @@ use crate::error::{timed_out, unproved};
 use crate::read::certified::MAY_BE_CLOSED;
 use crate::read::freshness::{Proved, Read, State, read};
 use crate::read::prover::Request;
-use crate::write::link::Link;
+use crate::write::known_members::KnownMembers;
 use crate::{AskError, CertifiedValue, Client, ClientError, Shared};
 
 impl Client {
@@ -65,10 +65,10 @@ impl Client {
 impl Shared {
     /// Returns the current value of `key` in the Merkle map, which lacks closed keys.
     pub async fn map_value(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
-        let link = &self.link();
-        let prove = |request| link.prover.certified(request, key);
+        let members = &self.known_members();
+        let prove = |request| members.prover.certified(request, key);
         let state = State::Newest(self.known_height());
-        self.read_from(link, state, prove).await
+        self.read_from(members, state, prove).await
     }
 
     /// Returns `None` if enough members report that `key` is absent. Otherwise the key has just
@@ -89,7 +89,7 @@ impl Shared {
     /// Requests a proof from several members, and returns the newest verified answer.
     pub async fn read_from<T: Proved, F>(
         &self,
-        link: &Link,
+        members: &KnownMembers,
         state: State,
         prove: impl Fn(Request) -> F,
     ) -> Result<T, ClientError>
@@ -105,7 +105,7 @@ impl Shared {
         }
 
         let options = Read {
-            hedge: &link.hedge,
+            hedge: &members.hedge,
             limit: self.options.limit,
             rules: &self.rules,
             state,

@@ -16,7 +16,7 @@ pub use crate::read::tail::{EventGate, with_gate};
 pub use crate::read::withheld::since;
 pub use crate::write::client::{Shared, next_result, shared_of};
 pub use crate::write::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
-pub use crate::write::link::Link;
+pub use crate::write::known_members::KnownMembers;
 pub use crate::write::result_quorum::TransactionResult;
 pub use crate::write::retry::decision::{
     Fate, Likeness, Verdict, decide, depends_on_state, in_doubt,

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use consortium_blocks::body::Reconfiguration;
-use consortium_blocks::{BatchRef, Body, CheckedBatch, Link, Parameters, Proposal};
+use consortium_blocks::{BatchRef, BlockRef, Body, CheckedBatch, Parameters, Proposal};
 use consortium_committee::{
     Certificate, Height, Kind, Opening, Promises, View, ViewId, Voter, VoterRecord,
 };
@@ -214,7 +214,7 @@ impl LogReplay {
     fn last_view(&self, beside: &Beside<'_>) -> Result<LastView, Height> {
         let parts = beside.ledger.parts();
         let newest = parts.views.present;
-        let link = parts.reconfiguration;
+        let block_ref = parts.reconfiguration;
         let certificate = |view: ViewId, height: Height| {
             let held = self.certificates.get(&view);
             held.filter(|held| held.ballot.height == height).cloned()
@@ -229,8 +229,8 @@ impl LogReplay {
             });
         };
 
-        if let Some(opened) = certificate(before, link.height) {
-            let (view, body) = opened_at(beside, link)?;
+        if let Some(opened) = certificate(before, block_ref.height) {
+            let (view, body) = opened_at(beside, block_ref)?;
             return Ok(LastView {
                 view,
                 opened: Some(opened),
@@ -240,8 +240,8 @@ impl LogReplay {
         }
 
         // The view's last block is applied but not certified, so we are still in the old view.
-        let (_, body) = opened_at(beside, link)?;
-        let block = (beside.block)(link.height).ok_or(link.height)?;
+        let (_, body) = opened_at(beside, block_ref)?;
+        let block = (beside.block)(block_ref.height).ok_or(block_ref.height)?;
         let earlier = block.header.reconfiguration;
         let (view, listed) = match before {
             ViewId(0) => (beside.founders.clone(), Vec::new()),
@@ -252,8 +252,8 @@ impl LogReplay {
         };
 
         let opening = Opening {
-            height: link.height,
-            digest: link.digest,
+            height: block_ref.height,
+            digest: block_ref.digest,
         };
         let earlier_view = before.0.checked_sub(1).map(ViewId);
         Ok(LastView {
@@ -273,20 +273,20 @@ struct LastView {
     ending: Option<(Opening, Box<Reconfiguration>)>,
 }
 
-/// Reads the reconfiguration block that `link` identifies, and returns the view that the block
+/// Reads the reconfiguration block that `block_ref` identifies, and returns the view that the block
 /// started, together with the block's body.
-fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration), Height> {
-    let block = (beside.block)(link.height).ok_or(link.height)?;
+fn opened_at(beside: &Beside<'_>, block_ref: BlockRef) -> Result<(View, Reconfiguration), Height> {
+    let block = (beside.block)(block_ref.height).ok_or(block_ref.height)?;
     let Body::Reconfiguration(body) = block.body else {
-        return Err(link.height);
+        return Err(block_ref.height);
     };
 
     let opening = Opening {
-        height: link.height,
-        digest: link.digest,
+        height: block_ref.height,
+        digest: block_ref.digest,
     };
     let view = body.view(&block.header.chain, opening);
-    Ok((view.map_err(|_| link.height)?, body))
+    Ok((view.map_err(|_| block_ref.height)?, body))
 }
 
 /// Returns the identity keys of the members that `body` lists.

@@ -19,7 +19,7 @@ PROOF_BYTES_MAX = 64 << 20
 # A form is a type, a pattern for a string, a list with the form of its items, or a dictionary with
 # the forms of its fields in the order of the file.
 HEX = re.compile("[0-9a-f]*")
-LINK = {"height": int, "digest": HEX}
+BLOCK_REF = {"height": int, "digest": HEX}
 HEADER = {
     "version": int,
     "chain": HEX,
@@ -30,8 +30,8 @@ HEADER = {
     "receipts": {"size": int, "root": HEX},
     "state": HEX,
     "timestamp_us": int,
-    "checkpoint": LINK,
-    "reconfiguration": LINK,
+    "checkpoint": BLOCK_REF,
+    "reconfiguration": BLOCK_REF,
 }
 CERTIFICATE = {
     "ballot": {"kind": str, "view": int, "regency": int, "height": int, "digest": HEX},

@@ -31,7 +31,7 @@ from .results import Result as Result
 from .tree import NestedNodes, Tree, WholePages
 
 Json = dict[str, Any]
-Link = tuple[int, bytes]
+BlockRef = tuple[int, bytes]
 """A reference to a block: its height and the digest of its header."""
 T_co = TypeVar("T_co", covariant=True)
 
@@ -116,10 +116,10 @@ class Header(NamedTuple):
     view: int
     previous: bytes
     body: bytes
-    receipts: Link
+    receipts: tuple[int, bytes]
     state: bytes | None
     time_us: int
-    reconfiguration: Link
+    reconfiguration: BlockRef
     digest: bytes
 
 
@@ -128,7 +128,7 @@ class View(NamedTuple):
 
     keys: list[bytes | None]
     members: list[bytes]
-    opened: Link
+    opened: BlockRef
     step: str
     member_count: int
     """The number of all members, with or without a seat."""
@@ -367,8 +367,8 @@ def header_of(given: Json) -> Header:
     out += u(64, given["receipts"]["size"]) + fixed(given["receipts"]["root"])
     out += b"\0" if given["state"] is None else b"\1" + fixed(given["state"])
     out += u(64, given["timestamp_us"])
-    for link in (given["checkpoint"], given["reconfiguration"]):
-        out += u(64, link["height"]) + fixed(link["digest"])
+    for block_ref in (given["checkpoint"], given["reconfiguration"]):
+        out += u(64, block_ref["height"]) + fixed(block_ref["digest"])
     return header_in(out)
 
 

@@ -84,7 +84,7 @@ pub(super) fn update(
         Hash::Known(hash) => Digest(*hash),
         Hash::Pending(_) => hashes.compute(),
     };
-    let top = top.link;
+    let top = top.node_ref;
     drop(nodes);
 
     let mut nodes = arena.write();
@@ -96,7 +96,7 @@ pub(super) fn update(
             Created::Bucket(bucket) => nodes.add_bucket(bucket),
             Created::Branch { sides, prefix, job } => {
                 let branch = Branch {
-                    children: sides.map(|link| link.resolve(&mut nodes, &ids)),
+                    children: sides.map(|node_ref| node_ref.resolve(&mut nodes, &ids)),
                     prefix,
                     input: *hashes.input(job),
                 };
@@ -134,26 +134,26 @@ struct Old<'a>(Id, &'a [u8; 32]);
 /// A subtree of the new version.
 #[derive(Clone, Copy)]
 struct Subtree<'a> {
-    link: Link,
+    node_ref: NodeRef,
     hash: Hash<'a>,
 }
 
 impl<'a> From<Old<'a>> for Subtree<'a> {
     fn from(Old(id, hash): Old<'a>) -> Self {
-        let link = Link::Old(id);
+        let node_ref = NodeRef::Old(id);
         let hash = Hash::Known(hash);
-        Self { link, hash }
+        Self { node_ref, hash }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Link {
+enum NodeRef {
     Old(Id),
     /// An index into [`Scratch::created`].
     Created(u32),
 }
 
-impl Link {
+impl NodeRef {
     /// Returns a counted reference to the node. `ids` are those of the nodes stored so far.
     fn resolve(self, nodes: &mut Nodes, ids: &[Id]) -> Id {
         match self {
@@ -166,7 +166,7 @@ impl Link {
 enum Created {
     Bucket(Bucket),
     Branch {
-        sides: [Link; 2],
+        sides: [NodeRef; 2],
         prefix: u32,
         job: u32,
     },
@@ -408,15 +408,15 @@ impl<'a> Update<'a, '_> {
     #[inline]
     fn branch(&mut self, bit: u8, prefix: u32, [low, high]: [Subtree<'a>; 2]) -> Subtree<'a> {
         let job = self.hashes.of_branch(bit, [low.hash, high.hash]);
-        let sides = [low.link, high.link];
+        let sides = [low.node_ref, high.node_ref];
         self.create(Created::Branch { sides, prefix, job }, job)
     }
 
     #[inline]
     fn create(&mut self, node: Created, job: u32) -> Subtree<'a> {
-        let link = Link::Created(self.created.len() as u32);
+        let node_ref = NodeRef::Created(self.created.len() as u32);
         self.created.push(node);
         let hash = Hash::Pending(job);
-        Subtree { link, hash }
+        Subtree { node_ref, hash }
     }
 }

@@ -102,10 +102,10 @@ impl GroupProof {
             return Err(GroupProofError::Headers);
         }
 
-        // The certificate covers the last header directly, and the others through their links.
+        // The certificate covers the last header directly, and the others through their digests.
         let digests: Vec<Digest> = self.headers.iter().map(Header::digest).collect();
-        let mut links = self.headers.iter().skip(1).zip(&digests);
-        let are_linked = links.all(|(header, before)| header.previous == *before);
+        let mut pairs = self.headers.iter().skip(1).zip(&digests);
+        let are_linked = pairs.all(|(header, before)| header.previous == *before);
         if !are_linked || digests.last() != Some(certified) {
             return Err(GroupProofError::Headers);
         }

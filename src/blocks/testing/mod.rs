@@ -9,7 +9,7 @@ use consortium_committee::*;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Signature};
 
 pub use self::view_chain::{Builder, certify_by, fresh};
-use crate::Link;
+use crate::BlockRef;
 use crate::body::{Assemble, Beacon, Checkpoint, Freeze, Listed, NextSeat, Reconfiguration};
 use crate::proof::{StateProof, TransactionProof};
 use crate::receipts::{MemoryNodes, Receipt, ReceiptTree, leaf_hash};
@@ -152,7 +152,7 @@ pub fn bodies() -> Vec<(&'static str, Body)> {
         (
             "assemble-freeze",
             Body::Assemble(assemble(Some(Beacon {
-                freeze: Link {
+                freeze: BlockRef {
                     height: Height(5),
                     digest: fill(0x51),
                 },
@@ -194,11 +194,11 @@ pub fn header(chain: Digest) -> Header {
         },
         state: Some(fill(0x94)),
         timestamp_us: 1_700_000_000_000_010,
-        checkpoint: Link {
+        checkpoint: BlockRef {
             height: Height(3),
             digest: fill(0x95),
         },
-        reconfiguration: Link {
+        reconfiguration: BlockRef {
             height: Height(0),
             digest: fill(0x96),
         },

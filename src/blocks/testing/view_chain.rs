@@ -10,7 +10,7 @@ pub struct Builder {
     pub steps: Vec<Step>,
     pub view: View,
     pub keys: [SecretKey; 4],
-    pub opened: Link,
+    pub opened: BlockRef,
 }
 
 /// A fresh key of founder `n` for a call.
@@ -31,7 +31,7 @@ impl Builder {
             steps: Vec::new(),
             view: genesis.view().expect("founders make a view"),
             keys: [0, 1, 2, 3].map(consensus),
-            opened: Link {
+            opened: BlockRef {
                 height: header.height,
                 digest: header.digest(),
             },
@@ -109,7 +109,7 @@ impl Builder {
     }
 
     /// A certified block of the newest view, so far above the one that opened it.
-    pub fn block(&self, above: u64, body: Digest, checkpoint: Link) -> (Header, Certificate) {
+    pub fn block(&self, above: u64, body: Digest, checkpoint: BlockRef) -> (Header, Certificate) {
         let mut header = self.header(body);
         header.height = self.opened.height.plus(above);
         header.checkpoint = checkpoint;
@@ -125,11 +125,11 @@ impl Builder {
     pub fn step_with(&mut self, change: impl FnOnce(&mut Header)) {
         let (body, keys) = self.body();
         let step = self.over(body, change);
-        self.opened = Link {
+        self.opened = BlockRef {
             height: step.header.height,
             digest: step.header.digest(),
         };
-        let Link { height, digest } = self.opened;
+        let BlockRef { height, digest } = self.opened;
         let view = step
             .body
             .view(self.view.chain(), Opening { height, digest });

@@ -322,8 +322,8 @@ fn headers(table: &mut Table) {
         &n8(5),
         &[0x93; 32],
     ]);
-    let links = cat(&[&n8(3), &[0x95; 32], &n8(0), &[0x96; 32]]);
-    let after = cat(&[&n8(1_700_000_000_000_010), &links]);
+    let block_refs = cat(&[&n8(3), &[0x95; 32], &n8(0), &[0x96; 32]]);
+    let after = cat(&[&n8(1_700_000_000_000_010), &block_refs]);
     let bytes = cat(&[&before, &[1], &[0x94; 32], &after]);
     table.encoded("encoded.header", &header, &bytes);
     table.digest("digest.header", header.digest(), &hash("header", &bytes));
@@ -349,8 +349,8 @@ fn succession(table: &mut Table, genesis: &Genesis, bytes: &[u8]) {
         }),
         ..genesis.clone()
     };
-    let link = cat(&[&[1], &[1; 32], &n8(2), &[3; 32], &[4; 32]]);
-    let by_hand = hash("chain", &cat(&[bytes, &link]));
+    let predecessor = cat(&[&[1], &[1; 32], &n8(2), &[3; 32], &[4; 32]]);
+    let by_hand = hash("chain", &cat(&[bytes, &predecessor]));
     table.digest("chain.successor", successor.chain(), &by_hand);
 }
 

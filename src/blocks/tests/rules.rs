@@ -5,7 +5,7 @@ use bytes::Bytes;
 use consortium_committee::*;
 use consortium_crypto::{Digest, Domain, Signature, Verifier};
 
-use crate::Link;
+use crate::BlockRef;
 use crate::body::{Assemble, Beacon, Checkpoint, Freeze};
 use crate::testing::*;
 use crate::*;
@@ -205,7 +205,7 @@ fn control_bodies_keep_their_bounds_and_repeat_nothing() {
 #[test]
 fn a_missing_beacon_and_an_empty_one_have_two_roots() {
     let root = |beacon| assemble_body(beacon, vec![]).root();
-    let freeze = Link {
+    let freeze = BlockRef {
         height: Height(0),
         digest: Digest::ZERO,
     };
@@ -255,8 +255,8 @@ fn an_inline_batch_and_its_name_have_one_root() {
     assert_eq!(root(batch), root(by_name));
 }
 
-/// A header, its parent, the parent's digest and the link that names the parent.
-fn two_headers() -> (Header, Header, Digest, Link) {
+/// A header, its parent, the parent's digest and the reference to the parent.
+fn two_headers() -> (Header, Header, Digest, BlockRef) {
     let parent = header(fill(0xc1));
     let digest = parent.digest();
     let good = Header {
@@ -266,7 +266,7 @@ fn two_headers() -> (Header, Header, Digest, Link) {
         ..parent.clone()
     };
     let height = parent.height;
-    (good, parent, digest, Link { height, digest })
+    (good, parent, digest, BlockRef { height, digest })
 }
 
 #[test]
@@ -274,18 +274,18 @@ fn a_header_follows_its_parent_in_every_field() {
     let (good, parent, digest, _) = two_headers();
     let (height, tip) = (good.height, parent.height);
     let (got, want) = (fill(1), digest);
-    let other_parent = LinkError::Parent { height, got, want };
+    let other_parent = HeaderChainError::Parent { height, got, want };
     let got = Height(11);
-    let gap = LinkError::Gap { tip, got };
-    const STRANGER: Link = Link {
+    let gap = HeaderChainError::Gap { tip, got };
+    const STRANGER: BlockRef = BlockRef {
         height: Height(4),
         digest: Digest([9; 32]),
     };
-    let step = |field| LinkError::Step { height, field };
-    let cases: Vec<(Change<Header>, LinkError)> = vec![
+    let step = |field| HeaderChainError::Step { height, field };
+    let cases: Vec<(Change<Header>, HeaderChainError)> = vec![
         (|h| h.height = Height(11), gap),
-        (|h| h.chain = fill(1), LinkError::OtherChain),
-        (|h| h.version = 2, LinkError::OtherChain),
+        (|h| h.chain = fill(1), HeaderChainError::OtherChain),
+        (|h| h.version = 2, HeaderChainError::OtherChain),
         (|h| h.previous = fill(1), other_parent),
         (|h| h.timestamp_us -= 1, step("timestamp")),
         (|h| h.receipts.size = 4, step("receipts")),
@@ -304,7 +304,7 @@ fn a_header_follows_its_parent_in_every_field() {
 }
 
 #[test]
-fn back_links_move_to_the_block_before_and_a_view_with_its_reconfiguration() {
+fn references_move_to_the_block_before_and_a_view_with_its_reconfiguration() {
     let (good, parent, digest, before) = two_headers();
     let checkpointed = Header {
         checkpoint: before,
@@ -322,7 +322,7 @@ fn back_links_move_to_the_block_before_and_a_view_with_its_reconfiguration() {
         view: ViewId(2),
         ..next_view
     };
-    let refused = Err(LinkError::Step { height, field });
+    let refused = Err(HeaderChainError::Step { height, field });
     assert_eq!(two_views.follows(&parent, &digest), refused);
 }
 
@@ -330,7 +330,7 @@ fn back_links_move_to_the_block_before_and_a_view_with_its_reconfiguration() {
 fn the_first_header_follows_genesis() {
     let genesis = full_genesis().header();
     let digest = genesis.digest();
-    let link = Link {
+    let block_ref = BlockRef {
         height: Height(0),
         digest,
     };
@@ -338,8 +338,8 @@ fn the_first_header_follows_genesis() {
         height: Height(1),
         previous: digest,
         timestamp_us: genesis.timestamp_us + 1,
-        checkpoint: link,
-        reconfiguration: link,
+        checkpoint: block_ref,
+        reconfiguration: block_ref,
         ..genesis.clone()
     };
     assert_eq!(first.follows(&genesis, &digest), Ok(()));

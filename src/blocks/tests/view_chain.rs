@@ -129,10 +129,10 @@ fn cases() -> Vec<Case> {
             StepError::OtherOpening,
         ),
         (
-            "the link of genesis",
+            "the reference to genesis",
             |b, steps| {
-                let (body, link) = (steps[2].body.clone(), steps[0].header.reconfiguration);
-                steps[2] = b.over(body, |header| header.reconfiguration = link);
+                let (body, block_ref) = (steps[2].body.clone(), steps[0].header.reconfiguration);
+                steps[2] = b.over(body, |header| header.reconfiguration = block_ref);
             },
             3,
             StepError::OtherOpening,

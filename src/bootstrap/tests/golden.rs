@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
-use consortium_blocks::Link;
+use consortium_blocks::BlockRef;
 use consortium_blocks::codec;
 use consortium_checkpoint::{Holding, Leaf, Page, Section};
 use consortium_committee::{AnchorVote, Height, Nonce, Seat, ViewId};
@@ -37,7 +37,7 @@ fn answer(answer: Answer, kind: u32, fields: &[Vec<u8>]) -> (Message, Vec<u8>) {
 
 fn asks() -> Vec<(&'static str, (Message, Vec<u8>))> {
     let name = Digest([0xa1; 32]);
-    let link = Link {
+    let block_ref = BlockRef {
         height: Height(40),
         digest: Digest([0xa2; 32]),
     };
@@ -53,7 +53,7 @@ fn asks() -> Vec<(&'static str, (Message, Vec<u8>))> {
         }),
         ("ask.checkpoint", {
             let fields = [n8(40), fill(0xa2)];
-            ask(Ask::Checkpoint(link), 2, &fields)
+            ask(Ask::Checkpoint(block_ref), 2, &fields)
         }),
         ("ask.holding", ask(Ask::Holding(name), 3, &[fill(0xa1)])),
         ("ask.page", {

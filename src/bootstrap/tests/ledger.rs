@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consortium_blocks::body::Checkpoint;
 use consortium_blocks::testing::Builder;
 use consortium_blocks::testing::full_genesis;
-use consortium_blocks::{Body, Genesis, Header, Link, Step};
+use consortium_blocks::{BlockRef, Body, Genesis, Header, Step};
 use consortium_checkpoint::{Holding, Leaf, Manifest, Page, Section};
 use consortium_committee::{Certificate, Height, MemberId, Taken, ViewId, Voter};
 use consortium_crypto::{Digest, Domain};
@@ -65,10 +65,10 @@ impl Ledger {
         ledger
     }
 
-    fn last_checkpoint(&self) -> Link {
+    fn last_checkpoint(&self) -> BlockRef {
         let last = self.snapshots.last().map(|snapshot| &snapshot.block.0);
         let last = last.cloned().unwrap_or_else(|| self.genesis.header());
-        Link {
+        BlockRef {
             height: last.height,
             digest: last.digest(),
         }
@@ -113,18 +113,18 @@ impl Ledger {
     pub(super) fn advance(&mut self) {
         self.above += 1;
         let body = Digest::of(Domain::Audit, &self.above.to_le_bytes());
-        let link = self.last_checkpoint();
-        let (header, certificate) = self.builder.block(self.above, body, link);
+        let block_ref = self.last_checkpoint();
+        let (header, certificate) = self.builder.block(self.above, body, block_ref);
         self.newest = (header, Some(certificate));
     }
 
     /// One more view, and nothing in it yet.
     pub(super) fn rotate(&mut self) {
-        let link = self.last_checkpoint();
+        let block_ref = self.last_checkpoint();
         let above = self.above + 10;
         self.builder.step_with(|header| {
             header.height = header.height.plus(above);
-            header.checkpoint = link;
+            header.checkpoint = block_ref;
         });
         let step = self.builder.steps.last().expect("it was made now");
         self.newest = (step.header.clone(), Some(step.certificate.clone()));

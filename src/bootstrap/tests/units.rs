@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_blocks::{Link, STEP_BYTES_MAX, codec};
+use consortium_blocks::{BlockRef, STEP_BYTES_MAX, codec};
 use consortium_checkpoint::assembler::Bits;
 use consortium_checkpoint::{Holding, Page};
 use consortium_committee::{Height, MemberId, Nonce, ViewId, Voter};
@@ -221,7 +221,7 @@ fn answers_keep_their_bounds_whatever_is_asked() {
         Ask::Steps(ViewId(7), genesis),
         Ask::Anchor(ViewId(0), Nonce([0; 32])),
         Ask::Anchor(ViewId(u64::MAX), Nonce([0; 32])),
-        Ask::Checkpoint(Link::default()),
+        Ask::Checkpoint(BlockRef::default()),
         Ask::Holding(manifest),
         Ask::Holding(genesis),
         Ask::Page(manifest, 0),
@@ -409,11 +409,11 @@ fn messages(ledger: &Ledger) -> Vec<Message> {
     let voter = Voter::new(view, ledger.builder.keys[0].clone()).expect("a seat");
     let (header, proof) = ledger.newest.clone();
     let vote = voter.vouch_anchor(Nonce([3; 32]), (header.height, header.digest()));
-    let link = header.checkpoint;
+    let block_ref = header.checkpoint;
     let asks = [
         Ask::Steps(ViewId(0), Digest::ZERO),
         Ask::Anchor(ViewId(1), Nonce([1; 32])),
-        Ask::Checkpoint(link),
+        Ask::Checkpoint(block_ref),
         Ask::Holding(manifest),
         Ask::Page(manifest, 0),
         Ask::Segments(manifest, vec![0, 5]),

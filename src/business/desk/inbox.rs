@@ -52,7 +52,7 @@ impl Desk {
             }
         }
 
-        link_proposals(&mut inbox.items, &proposals);
+        attach_proposals(&mut inbox.items, &proposals);
         inbox
             .items
             .sort_by_cached_key(|item| (item.due_s.unwrap_or(i64::MAX), item.since.clone()));
@@ -150,7 +150,7 @@ pub(crate) fn lasting(problem: Problem) -> Result<String, Problem> {
 }
 
 /// Points each task to the draft or agreement that would perform it, which becomes as urgent.
-fn link_proposals(items: &mut [InboxItem], proposals: &BTreeMap<Digest, Digest>) {
+fn attach_proposals(items: &mut [InboxItem], proposals: &BTreeMap<Digest, Digest>) {
     let positions = BTreeMap::from_iter(items.iter().map(|item| item.id).zip(0..));
     for index in 0..items.len() {
         items[index].proposal = proposals.get(&items[index].id).copied();

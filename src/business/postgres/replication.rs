@@ -21,7 +21,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::types::PgLsn;
 
-use super::connect::{Address, Link, SETTINGS, application, in_time, quoted};
+use super::connect::{Address, SETTINGS, ServerStream, application, in_time, quoted};
 use super::halt::Halt;
 use super::lag::LOOK_EVERY;
 use super::pgoutput;
@@ -41,7 +41,7 @@ const SASL_ENDS: u32 = 12;
 
 /// An authenticated replication connection.
 pub(super) struct Replication {
-    link: Link,
+    stream: ServerStream,
     read: BytesMut,
     reads_count: u64,
 }
@@ -50,7 +50,7 @@ impl Replication {
     pub(super) async fn open(address: &Address) -> Result<Self, Halt> {
         in_time(address, async {
             let mut session = Self {
-                link: Link::open(address).await?,
+                stream: ServerStream::open(address).await?,
                 read: BytesMut::new(),
                 reads_count: 0,
             };
@@ -191,7 +191,7 @@ impl Replication {
         let end_point = if wanted == Some("disable") {
             None
         } else {
-            self.link.end_point.clone()
+            self.stream.end_point.clone()
         };
 
         let (kind, body) = self.request().await?;
@@ -284,8 +284,8 @@ impl Replication {
     ) -> Result<(), Halt> {
         let mut out = BytesMut::new();
         write(&mut out)?;
-        self.link.write_all(&out).await?;
-        Ok(self.link.flush().await?)
+        self.stream.write_all(&out).await?;
+        Ok(self.stream.flush().await?)
     }
 
     /// Returns the type and body of the next message. An ErrorResponse becomes an error.
@@ -306,7 +306,7 @@ impl Replication {
             }
 
             self.read.reserve(READ_BYTES);
-            if self.link.read_buf(&mut self.read).await? == 0 {
+            if self.stream.read_buf(&mut self.read).await? == 0 {
                 return Err(Halt::passing(
                     "the database closed the replication connection",
                 ));

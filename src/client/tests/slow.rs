@@ -57,8 +57,8 @@ async fn after_a_member_that_hangs_a_suspect_is_asked_only_where_all_are_suspect
         took(&client, Wait::Durable).await;
         for member in 0..4 {
             let status = world.status(member).await;
-            let link = client.shared.link();
-            let liveness = link.stats.liveness();
+            let members = client.shared.known_members();
+            let liveness = members.stats.liveness();
             liveness.note(member, Instant::now(), &status);
         }
         later(1_000).await;

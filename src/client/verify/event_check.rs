@@ -82,8 +82,8 @@ impl EventChecker {
     pub fn facts(&self, proof: &EventProof, sequences: &[u64]) -> Result<Vec<Fact>, ClientError> {
         let headers = &proof.headers;
         let certified = headers.last().ok_or_else(|| unproved("it has no header"))?;
-        let mut links = headers.iter().zip(&headers[1..]);
-        let is_linked = links.all(|(parent, header)| header.previous == parent.digest());
+        let mut pairs = headers.iter().zip(&headers[1..]);
+        let is_linked = pairs.all(|(parent, header)| header.previous == parent.digest());
         if !is_linked || proof.certificate.ballot.digest != certified.digest() {
             return Err(unproved(
                 "the proof's block headers do not form a hash chain to the certified header",

@@ -18,8 +18,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::block_pace::BlockPace;
+use super::known_members::KnownMembers;
 use super::ledger_height::LastSurvey;
-use super::link::Link;
 use super::queue::{Job, Queue};
 use super::result_quorum::{ResultQuorum, TransactionResult};
 use super::retry::{former_keys, unused};
@@ -87,7 +87,7 @@ impl Options {
 
 /// The state that a client's clones and its background task share.
 pub struct Shared {
-    pub(super) link: Mutex<Arc<Link>>,
+    pub(super) known_members: Mutex<Arc<KnownMembers>>,
     /// The root of trust that verifies the responses.
     pub rules: TrustRoot,
     /// The parameters in the genesis file.
@@ -152,7 +152,7 @@ impl Client {
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
 
         let shared = Arc::new(Shared {
-            link: Mutex::new(Link::new(transport, &rules, &secret.public())),
+            known_members: Mutex::new(KnownMembers::new(transport, &rules, &secret.public())),
             needs_safeguard: needs_safeguard(&rules, parameters),
             warnings: Warnings::default(),
             upgrade: Default::default(),
@@ -323,7 +323,7 @@ pub fn shared_of(client: &Client) -> &Arc<Shared> {
 
 impl Shared {
     pub(crate) fn members(&self) -> Result<Members, ClientError> {
-        let apis = self.link().transport.doors().to_vec();
+        let apis = self.known_members().transport.doors().to_vec();
         let reason =
             "this transport does not support forgettable values (values that can be erased \
              later)"
@@ -378,7 +378,8 @@ impl Shared {
     /// Returns whether the known height or the members' distances are too old for a write.
     pub fn needs_survey(&self) -> bool {
         let seen = *lock(&self.height_at);
-        seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) || self.link().needs_distances()
+        seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE)
+            || self.known_members().needs_distances()
     }
 
     /// Runs `work`, and uses the same round trip to ask for what signing will need. If a write
@@ -446,13 +447,13 @@ impl Shared {
         submission: &Submission,
         sequences: impl IntoIterator<Item = u64>,
     ) -> Vec<TransactionResult> {
-        let link = self.link();
-        let count = link.stats.member_order().len();
+        let members = self.known_members();
+        let count = members.stats.member_order().len();
         let sequences = sequences.into_iter();
         let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
         let results = route(
-            &*link.prover.transport,
-            &link.stats,
+            &*members.prover.transport,
+            &members.stats,
             submission,
             result_quorum,
         )

@@ -45,8 +45,8 @@ impl Shared {
         self: Arc<Self>,
         requests: Vec<DryRunRequest>,
     ) -> Answers<Result<DryRun, ClientError>> {
-        let link = self.link();
-        let apis = link.transport.doors();
+        let members = self.known_members();
+        let apis = members.transport.doors();
         if apis.is_empty() {
             return Answers {
                 each: Vec::new(),
@@ -78,7 +78,7 @@ impl Shared {
                 Err(error) => {
                     // One operation can be enough to exceed the token's scopes.
                     lacks_route |= is_about_route(&error) && !error.is_beyond_scopes();
-                    link.hedge.ask_last(response.member);
+                    members.hedge.ask_last(response.member);
                 }
             }
             match tally.missing() {
@@ -86,11 +86,11 @@ impl Shared {
                 missing => Next::Ask(missing, Patience::Full),
             }
         };
-        let plan = link
+        let plan = members
             .hedge
             .plan(needed, BATCH_LIMIT.min(self.options.limit / 4));
         if let Some(slowest) = gather(plan, ask, rule).await.first() {
-            link.hedge.ask_last(*slowest);
+            members.hedge.ask_last(*slowest);
         }
 
         let agreed = tally.into_agreed().into_iter();

@@ -14,7 +14,7 @@ use consortium_api::{ProblemCode, Status};
 use consortium_committee::{Height, Sizes, ViewId};
 use tokio::time::{Instant, sleep};
 
-use super::link::Link;
+use super::known_members::KnownMembers;
 use super::liveness::is_healthy;
 use super::member_order::is_clearly_farther;
 use crate::connect::challenge::Attested;
@@ -145,9 +145,10 @@ impl Shared {
     /// Updates the known height. The timeout counts from `start`.
     async fn ask_height(&self, start: Instant) -> Result<(), ClientError> {
         loop {
-            let link = self.link();
-            let survey = self.survey(&link, start).await;
-            link.stats
+            let members = self.known_members();
+            let survey = self.survey(&members, start).await;
+            members
+                .stats
                 .member_order()
                 .set_distances(survey.responsive.clone());
             if survey.heights.is_empty() {
@@ -158,7 +159,7 @@ impl Shared {
                 return Err(survey.into_error());
             }
 
-            if let Some(height) = self.choose_height(&link, &survey, start).await {
+            if let Some(height) = self.choose_height(&members, &survey, start).await {
                 self.note_height(height);
                 return Ok(());
             }
@@ -175,7 +176,12 @@ impl Shared {
         }
     }
 
-    async fn choose_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
+    async fn choose_height(
+        &self,
+        members: &KnownMembers,
+        survey: &Survey,
+        start: Instant,
+    ) -> Option<Height> {
         let (lowest, _) = *survey.heights.first()?;
         if survey.listed == 1 {
             return Some(lowest);
@@ -184,14 +190,19 @@ impl Shared {
             return Some(height);
         }
 
-        let proved = self.proved_height(link, survey, start).await;
+        let proved = self.proved_height(members, survey, start).await;
         // A client that lists too few members and gets no proof has to rely on their word.
         let unconfirmed = survey.may_be_complete().then_some(lowest);
         proved.max(survey.reached()).or(unconfirmed)
     }
 
     /// Returns the greatest height that is proved by a member that claims to be ahead.
-    async fn proved_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
+    async fn proved_height(
+        &self,
+        members: &KnownMembers,
+        survey: &Survey,
+        start: Instant,
+    ) -> Option<Height> {
         if !self.rules.is_checked() {
             return None;
         }
@@ -200,7 +211,7 @@ impl Shared {
         ahead.retain(|(height, _)| Some(*height) > survey.reached());
         let limit = self.time_left(start).min(PROOF_LIMIT);
         let plan = Plan::all(ahead.into_iter().map(|(_, member)| member), limit);
-        let prover = link.prover.short();
+        let prover = members.prover.short();
         let prove = |member, limit| prover.certified(Request::plain(member, limit), ANY_KEY);
 
         let mut greatest = None;
@@ -215,18 +226,18 @@ impl Shared {
     /// Asks all members for their status, until 2f + 1 have responded and the member that the
     /// client tries first is known to be alive, or to be far away.
     #[crate::compiled_once]
-    async fn survey(&self, link: &Link, start: Instant) -> Survey {
-        let listed = link.transport.members_count();
+    async fn survey(&self, members: &KnownMembers, start: Instant) -> Survey {
+        let listed = members.transport.members_count();
         let ask = |member, _| async move {
             let asked = Instant::now();
-            let status = self.status_within_rate(link, member, start).await;
+            let status = self.status_within_rate(members, member, start).await;
             let distance = asked.elapsed();
-            link.stats.liveness().note(member, asked, &status);
+            members.stats.liveness().note(member, asked, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
                 // Catch up on the committee changes. If the member cannot prove them, carry on with
                 // the committee that we have already verified.
-                let _unproved = views::follow(&self.rules, &*link.transport, member).await;
+                let _unproved = views::follow(&self.rules, &*members.transport, member).await;
             }
             Ok((status, distance))
         };
@@ -237,7 +248,7 @@ impl Shared {
         };
         let plan = Plan::all(0..listed, self.time_left(start));
         gather(plan, ask, |response| {
-            self.on_status(link, response, &mut survey)
+            self.on_status(members, response, &mut survey)
         })
         .await;
         survey
@@ -247,12 +258,12 @@ impl Shared {
     /// here if the member limits the rate or has no free connection, until the client's timeout.
     async fn status_within_rate(
         &self,
-        link: &Link,
+        members: &KnownMembers,
         member: usize,
         start: Instant,
     ) -> Result<Status, AskError> {
         loop {
-            let status = link.transport.status(member).await;
+            let status = members.transport.status(member).await;
             let Err(AskError::Problem(problem)) = &status else {
                 return status;
             };
@@ -270,7 +281,7 @@ impl Shared {
 
     fn on_status(
         &self,
-        link: &Link,
+        members: &KnownMembers,
         response: Response<(Status, Duration)>,
         survey: &mut Survey,
     ) -> Next {
@@ -302,7 +313,7 @@ impl Shared {
 
         // The response may have revealed a larger committee.
         survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
-        let first = link.stats.member_order().preferred();
+        let first = members.stats.member_order().preferred();
         let mut distances = survey.responsive.values();
         let has_choice = survey.responsive.contains_key(&first)
             || distances.any(|distance| is_clearly_farther(response.took, *distance));
@@ -311,7 +322,7 @@ impl Shared {
         }
 
         Next::AskAll(match survey.confirmed() {
-            Some(_) => Patience::For(link.stats.liveness().patience()),
+            Some(_) => Patience::For(members.stats.liveness().patience()),
             None if survey.heights.is_empty() => Patience::Full,
             None if survey.may_be_complete() => Patience::Brief,
             None => Patience::Long,

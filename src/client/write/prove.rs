@@ -10,7 +10,7 @@ use consortium_api::{Outcome, Submitted};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::Proof;
 
-use super::link::Link;
+use super::known_members::KnownMembers;
 use super::safeguard::Safeguard;
 use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
@@ -47,10 +47,11 @@ impl Client {
             Some(_) | None => own.clone().with_complete_proofs(),
         };
 
-        let link = self.shared.link();
-        let prover = Prover::new(Arc::clone(&link.transport), rules);
+        let members = self.shared.known_members();
+        let prover = Prover::new(Arc::clone(&members.transport), rules);
         let safeguard = self.safeguard.as_deref();
-        link.prove(&prover, submitted, genesis.is_some(), safeguard, limit)
+        members
+            .prove(&prover, submitted, genesis.is_some(), safeguard, limit)
             .await
     }
 }
@@ -63,15 +64,16 @@ impl Shared {
         safeguard: &dyn Safeguard,
         limit: Duration,
     ) -> Result<Proof, ClientError> {
-        let link = self.link();
-        let prover = link.prover.short();
+        let members = self.known_members();
+        let prover = members.prover.short();
         let must_verify = prover.rules.is_checked();
-        link.prove(&prover, submitted, must_verify, Some(safeguard), limit)
+        members
+            .prove(&prover, submitted, must_verify, Some(safeguard), limit)
             .await
     }
 }
 
-impl Link {
+impl KnownMembers {
     #[crate::compiled_once]
     async fn prove(
         &self,

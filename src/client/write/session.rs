@@ -153,8 +153,8 @@ impl Session {
     fn take_without_ids(&mut self) -> Vec<Job> {
         let bytes_max = self.shared.bounds.group_bytes_max();
         let group_size = self.shared.options.group_transactions_max;
-        let link = self.shared.link();
-        let apis = link.transport.doors();
+        let members = self.shared.known_members();
+        let apis = members.transport.doors();
 
         // A custom transport expects one group in each request.
         if group_size <= 1 && !apis.is_empty() {
@@ -180,7 +180,7 @@ impl Session {
 
         let mut length = 1;
         let mut has_room = false;
-        let takes_bundles = !self.shared.link().transport.doors().is_empty();
+        let takes_bundles = !self.shared.known_members().transport.doors().is_empty();
         if takes_bundles && may_join_bundle(&self.with_ids[0]) {
             length = bundle_length(&self.with_ids, self.shared.bounds.group_bytes_max());
             has_room = length == self.with_ids.len();

@@ -73,7 +73,7 @@ impl Shared {
     }
 
     fn ask_for_format(&self) {
-        let apis = self.link().transport.doors().to_vec();
+        let apis = self.known_members().transport.doors().to_vec();
         let limit = self.options.limit;
         let is_done = Arc::clone(&self.upgrade.is_done);
 

@@ -167,7 +167,7 @@ impl Chain {
     ///   to cover it. This happens if the leader expected to propose more transactions soon, but
     ///   those transactions have since left the pool.
     /// - The last block is a checkpoint. Members can use a checkpoint for pruning or joining only
-    ///   after a later header links to it.
+    ///   after a later header refers to it.
     pub(crate) fn needs_successor(&self, decided: Height, certified: Height) -> bool {
         let tip = self.height();
         let is_last = tip == decided && !self.has_pending();

@@ -161,8 +161,8 @@ fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
     })
 }
 
-/// Finds the certificate that ended `view`, by following the links between reconfiguration blocks
-/// backwards from the block at height `newest`.
+/// Finds the certificate that ended `view`, by following the references between reconfiguration
+/// blocks backwards from the block at height `newest`.
 fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificate> {
     let mut at = newest;
     loop {

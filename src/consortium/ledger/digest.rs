@@ -36,9 +36,9 @@ impl Ledger {
 /// Hashes the chain state (`parts`) and the on-chain membership state (`register`).
 pub(crate) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher) {
     hasher.update(parts.tip.digest().as_bytes());
-    for link in [&parts.checkpoint, &parts.reconfiguration] {
-        hasher.update(&link.height.0.to_le_bytes());
-        hasher.update(link.digest.as_bytes());
+    for block_ref in [&parts.checkpoint, &parts.reconfiguration] {
+        hasher.update(&block_ref.height.0.to_le_bytes());
+        hasher.update(block_ref.digest.as_bytes());
     }
 
     hasher.update(&parts.frontier.size().to_le_bytes());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consortium_blocks::receipts::Receipt;
-use consortium_blocks::{Body, FORMAT_VERSION, Feature, Header, Link, ReceiptRoot};
+use consortium_blocks::{BlockRef, Body, FORMAT_VERSION, Feature, Header, ReceiptRoot};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_machine::mutants::{self, Mutant};
@@ -314,34 +314,37 @@ impl Ledger {
         };
         self.tip_digest = header.digest();
 
-        let link = Link {
+        let block_ref = BlockRef {
             height: header.height,
             digest: self.tip_digest,
         };
-        let effect = parts.views.apply(link, &block.body);
-        parts
-            .snapshots
-            .apply(link, &block.body, block.bytes, &self.parameters.checkpoints);
+        let effect = parts.views.apply(block_ref, &block.body);
+        parts.snapshots.apply(
+            block_ref,
+            &block.body,
+            block.bytes,
+            &self.parameters.checkpoints,
+        );
 
         match &block.body {
-            Body::Checkpoint(_) => parts.checkpoint = link,
-            Body::Freeze(_) => Arc::make_mut(&mut self.register).freeze(link.height),
+            Body::Checkpoint(_) => parts.checkpoint = block_ref,
+            Body::Freeze(_) => Arc::make_mut(&mut self.register).freeze(block_ref.height),
             Body::Assemble(made) => {
                 let register = Arc::make_mut(&mut self.register);
                 if made.beacon.is_none() {
-                    register.freeze(link.height);
+                    register.freeze(block_ref.height);
                 }
-                register.name(link, made.next, &made.committee);
+                register.name(block_ref, made.next, &made.committee);
             }
             Body::Reconfiguration(made) => {
-                parts.reconfiguration = link;
+                parts.reconfiguration = block_ref;
                 let key = self.made.take().map(Arc::unwrap_or_clone);
-                Arc::make_mut(&mut self.register).reconfigured(link.height, made, key);
+                Arc::make_mut(&mut self.register).reconfigured(block_ref.height, made, key);
             }
             Body::Genesis(_) | Body::Transactions(_) => {}
         }
 
-        parts.marks.push(link);
+        parts.marks.push(block_ref);
         parts.tip = header.clone();
         self.look_ahead();
         let body = block.body;

@@ -2,7 +2,7 @@
 //! large parts of the ledger's state: the membership state and the duplicate detection table.
 
 use consortium_blocks::receipts::Frontier;
-use consortium_blocks::{Genesis, Header, Link};
+use consortium_blocks::{BlockRef, Genesis, Header};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::Marks;
 use serde::{Deserialize, Serialize};
@@ -16,10 +16,10 @@ use super::views::Views;
 pub struct Parts {
     /// The last applied header.
     pub tip: Header,
-    /// The latest checkpoint block, to which the next header will link.
-    pub checkpoint: Link,
-    /// The latest reconfiguration block, to which the next header will link.
-    pub reconfiguration: Link,
+    /// The latest checkpoint block, to which the next header will refer.
+    pub checkpoint: BlockRef,
+    /// The latest reconfiguration block, to which the next header will refer.
+    pub reconfiguration: BlockRef,
     /// The right edge of the receipt log's Merkle tree.
     pub frontier: Frontier,
     /// The digests of recent blocks. A joining member cites one of them to show that it has caught
@@ -35,17 +35,17 @@ impl Parts {
     /// Returns the state of a new chain, at height 0.
     pub fn genesis(genesis: &Genesis) -> Self {
         let tip = genesis.header();
-        let link = Link {
+        let block_ref = BlockRef {
             height: tip.height,
             digest: tip.digest(),
         };
         Self {
             tip,
-            checkpoint: link,
-            reconfiguration: link,
+            checkpoint: block_ref,
+            reconfiguration: block_ref,
             frontier: Frontier::new(),
-            marks: Marks::new(link),
-            views: Views::genesis(link),
+            marks: Marks::new(block_ref),
+            views: Views::genesis(block_ref),
             snapshots: Snapshots::default(),
         }
     }

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use consortium_blocks::body::Checkpoint;
-use consortium_blocks::{Body, CheckpointRules, Group, Link};
+use consortium_blocks::{BlockRef, Body, CheckpointRules, Group};
 use consortium_committee::Height;
 use consortium_crypto::Hasher;
 use consortium_membership::register::Register;
@@ -42,7 +42,7 @@ pub struct Snapshots {
     pub is_asked: bool,
     /// The block at which the latest snapshot was taken. This is `None` once that snapshot can no
     /// longer become a checkpoint, or already is one.
-    pub open: Option<Link>,
+    pub open: Option<BlockRef>,
     /// This is `None` before the first block of format 5.
     pub(super) sizes: Option<Sizes>,
 }
@@ -74,9 +74,15 @@ impl Snapshots {
         self.sizes.get_or_insert_default().set_seats(seats);
     }
 
-    /// Advances the schedule past the block that `link` identifies. `bytes` is how much the block's
-    /// transactions count towards the next snapshot.
-    pub(super) fn apply(&mut self, link: Link, body: &Body, bytes: u64, rules: &CheckpointRules) {
+    /// Advances the schedule past the block that `block_ref` identifies. `bytes` is how much the
+    /// block's transactions count towards the next snapshot.
+    pub(super) fn apply(
+        &mut self,
+        block_ref: BlockRef,
+        body: &Body,
+        bytes: u64,
+        rules: &CheckpointRules,
+    ) {
         if let Body::Checkpoint(checkpoint) = body {
             self.open = None;
             if let Some(sizes) = &mut self.sizes {
@@ -91,7 +97,7 @@ impl Snapshots {
         }
 
         self.bytes = self.bytes.saturating_add(bytes);
-        let age = link.height.0.saturating_sub(self.last.0);
+        let age = block_ref.height.0.saturating_sub(self.last.0);
         let log_bytes = self
             .bytes
             .saturating_add(age.saturating_mul(self.block_bytes()));
@@ -107,10 +113,10 @@ impl Snapshots {
         if let Some(sizes) = &mut self.sizes {
             sizes.on_snapshot(log_bytes, is_requested && self.open.is_some());
         }
-        self.last = link.height;
+        self.last = block_ref.height;
         self.bytes = 0;
         self.is_asked = false;
-        self.open = Some(link);
+        self.open = Some(block_ref);
     }
 
     fn block_bytes(&self) -> u64 {
@@ -133,7 +139,7 @@ impl Snapshots {
 
     /// Returns whether `body` refers to the snapshot that can currently become a checkpoint.
     pub(super) fn takes(&self, body: &Checkpoint) -> bool {
-        let named = Link {
+        let named = BlockRef {
             height: body.height,
             digest: body.header,
         };
@@ -209,7 +215,7 @@ impl Ledger {
     }
 
     /// Returns the block of the snapshot that can still become a checkpoint.
-    pub fn open_snapshot(&self) -> Option<Link> {
+    pub fn open_snapshot(&self) -> Option<BlockRef> {
         self.parts.snapshots.open
     }
 }

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::body::{Assemble, Beacon, Freeze, NextSeat, Reconfiguration};
-use consortium_blocks::{Body, Link};
+use consortium_blocks::{BlockRef, Body};
 use consortium_committee::{Height, MemberId, SEATS_MAX, Sizes, ViewId};
 use consortium_crypto::{Digest, Domain, Hasher, threshold};
 use consortium_machine::mutants::{self, Mutant};
@@ -69,16 +69,16 @@ pub enum Effect {
 pub enum Due {
     /// The next block should have exactly this body.
     Body(Body),
-    /// The next block should select the next committee, drawn with the random beacon. The link
+    /// The next block should select the next committee, drawn with the random beacon. The reference
     /// identifies the earlier block that fixed the list of candidates for this draw.
-    Draw(Link),
+    Draw(BlockRef),
 }
 
 /// The next committee, after a block has selected it and before it takes over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announced {
     /// The block that selected this committee.
-    pub at: Link,
+    pub at: BlockRef,
     /// The members, in order of their index in the committee.
     pub committee: Vec<MemberId>,
 }
@@ -89,18 +89,18 @@ pub struct Views {
     /// The view that orders the next block.
     pub present: ViewId,
     /// The block that opened the view.
-    pub opening: Link,
+    pub opening: BlockRef,
     /// The next committee, if a block of this view has selected one. A later selection replaces an
     /// earlier one.
     pub announced: Option<Announced>,
     /// The block that froze the membership list. It is set only until the next committee has been
     /// drawn from that list.
-    pub frozen: Option<Link>,
+    pub frozen: Option<BlockRef>,
 }
 
 impl Views {
     /// Returns the state for view 0, which the genesis block opens.
-    pub(super) fn genesis(opening: Link) -> Self {
+    pub(super) fn genesis(opening: BlockRef) -> Self {
         Self {
             present: ViewId(0),
             opening,
@@ -113,8 +113,8 @@ impl Views {
     pub(super) fn hash_into(&self, hasher: &mut Hasher) {
         let announced = self.announced.as_ref().map(|announced| announced.at);
         hasher.update(&self.present.0.to_le_bytes());
-        for link in [Some(self.opening), announced, self.frozen] {
-            let Link { height, digest } = link.unwrap_or_default();
+        for block_ref in [Some(self.opening), announced, self.frozen] {
+            let BlockRef { height, digest } = block_ref.unwrap_or_default();
             hasher.update(&height.0.to_le_bytes());
             hasher.update(digest.as_bytes());
         }
@@ -237,16 +237,16 @@ impl Views {
     }
 
     /// Applies a block's body, which must have passed [`Ledger::effective`].
-    pub(super) fn apply(&mut self, link: Link, body: &Body) -> Option<Effect> {
+    pub(super) fn apply(&mut self, block_ref: BlockRef, body: &Body) -> Option<Effect> {
         match body {
             Body::Freeze(_) => {
-                self.frozen = Some(link);
+                self.frozen = Some(block_ref);
                 Some(Effect::Frozen)
             }
             Body::Assemble(assemble) => {
                 self.frozen = None;
                 self.announced = Some(Announced {
-                    at: link,
+                    at: block_ref,
                     committee: assemble.committee.clone(),
                 });
                 Some(Effect::Assembled)
@@ -260,7 +260,7 @@ impl Views {
 
                 *self = Self {
                     present: body.next,
-                    ..Self::genesis(link)
+                    ..Self::genesis(block_ref)
                 };
                 Some(Effect::Reconfigured)
             }

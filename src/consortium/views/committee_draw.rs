@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_blocks::Link;
+use consortium_blocks::BlockRef;
 use consortium_blocks::body::{Assemble, Beacon};
 use consortium_committee::{Height, MemberId, View, Voter};
 use consortium_crypto::{Digest, threshold};
@@ -28,7 +28,7 @@ use crate::replica::Out;
 /// membership list for it.
 #[derive(Debug)]
 pub(crate) struct Draw {
-    freeze: Link,
+    freeze: BlockRef,
     /// The signature shares, including our own, by the signer's index in the committee.
     shares: BTreeMap<u16, Bytes>,
     own: Option<Bytes>,
@@ -41,7 +41,7 @@ pub(crate) struct Draw {
 }
 
 impl Draw {
-    pub(super) fn new(freeze: Link) -> Self {
+    pub(super) fn new(freeze: BlockRef) -> Self {
         Self {
             freeze,
             shares: BTreeMap::new(),
@@ -54,7 +54,7 @@ impl Draw {
 
     /// Returns the block body that announces the drawn committee, if the beacon is complete.
     /// `freeze` is the block that fixed the membership list for the draw.
-    pub(crate) fn drawn(&self, freeze: &Link) -> Option<&Assemble> {
+    pub(crate) fn drawn(&self, freeze: &BlockRef) -> Option<&Assemble> {
         if self.freeze != *freeze {
             return None;
         }

@@ -23,7 +23,7 @@ pub(super) mod lost_seats;
 pub(super) mod peers_ahead;
 
 use consortium_blocks::body::{Assemble, Reconfiguration};
-use consortium_blocks::{Body, Call, Link, NextKey};
+use consortium_blocks::{BlockRef, Body, Call, NextKey};
 use consortium_committee::{Certificate, Height, Opening, View, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_fsm::Assembly;
@@ -150,12 +150,12 @@ impl Handover {
     }
 
     /// See [`Draw::drawn`].
-    pub(crate) fn drawn(&self, freeze: &Link) -> Option<&Assemble> {
+    pub(crate) fn drawn(&self, freeze: &BlockRef) -> Option<&Assemble> {
         self.draw.as_ref()?.drawn(freeze)
     }
 
     /// Starts to collect shares of the beacon signature over the block that froze the membership.
-    pub(crate) fn begin_draw(&mut self, freeze: Link) {
+    pub(crate) fn begin_draw(&mut self, freeze: BlockRef) {
         self.draw = Some(Draw::new(freeze));
     }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use consortium_application::{RegistryError, Unprovided};
-use consortium_blocks::{GenesisError, Link};
+use consortium_blocks::{BlockRef, GenesisError};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::Digest;
 use consortium_net::NetError;
@@ -257,7 +257,7 @@ pub enum ReplayError {
     )]
     Gap {
         /// The first block in the log.
-        first: Link,
+        first: BlockRef,
     },
 }
 

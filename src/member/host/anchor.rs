@@ -3,7 +3,7 @@
 //! During the bootstrap, a quorum signs a recent block for the member (the *anchor*). When the
 //! member's own chain reaches that height, it must contain the same block.
 
-use consortium_blocks::Link;
+use consortium_blocks::BlockRef;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 
@@ -20,11 +20,11 @@ pub struct WrongChain {
 
 /// The block that a quorum signed during the bootstrap. It is kept until our chain reaches it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Anchor(Option<Link>);
+pub struct Anchor(Option<BlockRef>);
 
 impl Anchor {
     /// Takes the quorum-signed block that the bootstrap has stored, if there is one.
-    pub fn new(stored: Option<Link>) -> Self {
+    pub fn new(stored: Option<BlockRef>) -> Self {
         Self(stored)
     }
 

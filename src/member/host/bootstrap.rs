@@ -16,7 +16,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use consortium_blocks::{Link, Step};
+use consortium_blocks::{BlockRef, Step};
 use consortium_bootstrap::{
     self as bootstrap, Assembled, Bootstrap, Command, Event, Record, Target,
 };
@@ -74,7 +74,7 @@ pub enum Write {
     /// Store the proof of the snapshot that was just added to the catalog.
     Proof(Box<Proof>),
     /// Store the recent block that our chain must reach (see [`crate::anchor`]).
-    Anchor(Link),
+    Anchor(BlockRef),
     /// Delete the marker that says that a checkpoint must be fetched. This completes the bootstrap.
     Finish,
 }
@@ -343,11 +343,11 @@ impl Bootstrapping {
 
     fn finish(&mut self, anchor: &bootstrap::Fresh) {
         if anchor.header.height > Height(0) {
-            let link = Link {
+            let block_ref = BlockRef {
                 height: anchor.header.height,
                 digest: anchor.header.digest(),
             };
-            self.write([Write::Anchor(link)]);
+            self.write([Write::Anchor(block_ref)]);
         }
 
         self.write([Write::ForgetTarget, Write::Finish]);

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use consortium_blocks::Link;
+use consortium_blocks::BlockRef;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
@@ -21,11 +21,11 @@ pub const MARKS_MAX: usize = 64;
 /// joining member cites one to show that it has caught up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Marks(VecDeque<Link>);
+pub struct Marks(VecDeque<BlockRef>);
 
 impl Marks {
     /// Creates the list for a chain that starts with `genesis`.
-    pub fn new(genesis: Link) -> Self {
+    pub fn new(genesis: BlockRef) -> Self {
         let mut marks = Self::default();
         marks.push(genesis);
         marks
@@ -37,7 +37,7 @@ impl Marks {
     }
 
     /// Records an applied block if its height is a multiple of [`MARK_EVERY`].
-    pub fn push(&mut self, block: Link) {
+    pub fn push(&mut self, block: BlockRef) {
         if !block.height.0.is_multiple_of(MARK_EVERY) {
             return;
         }
@@ -55,18 +55,18 @@ impl Marks {
     }
 
     /// Returns the latest recorded block.
-    pub fn last(&self) -> Option<&Link> {
+    pub fn last(&self) -> Option<&BlockRef> {
         self.0.back()
     }
 
     /// Iterates over the recorded blocks, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = &Link> {
+    pub fn iter(&self) -> impl Iterator<Item = &BlockRef> {
         self.0.iter()
     }
 
     /// Returns whether one of the recorded blocks has this height and digest.
     pub fn has(&self, height: Height, digest: &Digest) -> bool {
-        let is_named = |mark: &&Link| mark.height == height;
+        let is_named = |mark: &&BlockRef| mark.height == height;
         self.0
             .iter()
             .find(is_named)

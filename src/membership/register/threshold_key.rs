@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_blocks::body::NextSeat;
-use consortium_blocks::{Call, Link};
+use consortium_blocks::{BlockRef, Call};
 use consortium_committee::{Height, MemberId, Sizes, ViewId, Voter};
 use consortium_crypto::threshold::{Party, Receiver, Terms};
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
@@ -466,7 +466,7 @@ impl Register {
     /// Records that the block `at` selected the next committee. If that committee is a random
     /// sample of the members, starts generating its threshold key. The committee will need that key
     /// for the random beacon that draws its successor.
-    pub fn name(&mut self, at: Link, next: ViewId, committee: &[MemberId]) {
+    pub fn name(&mut self, at: BlockRef, next: ViewId, committee: &[MemberId]) {
         let frozen = self.frozen.as_ref();
         let is_drawn = frozen.is_some_and(|slate| slate.footing.is_everyone() == Ok(false));
 

@@ -10,7 +10,8 @@ use consortium_blocks::body::Reconfiguration;
 use consortium_blocks::evidence::FaultKind;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{
-    Bounds, Chance, Genesis, Header, Link, ReceiptRoot, SignedGroup, Step, Transaction as Signed,
+    BlockRef, Bounds, Chance, Genesis, Header, ReceiptRoot, SignedGroup, Step,
+    Transaction as Signed,
 };
 use consortium_committee::{Ballot, Certificate, Height, Kind, MemberId, Regency, SeatSet, ViewId};
 use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, Signature};
@@ -200,8 +201,8 @@ fn header(height: Height) -> Header {
         },
         state: None,
         timestamp_us: 1,
-        checkpoint: Link::default(),
-        reconfiguration: Link::default(),
+        checkpoint: BlockRef::default(),
+        reconfiguration: BlockRef::default(),
     }
 }
 

@@ -135,12 +135,12 @@ impl Client {
 
     #[crate::compiled_once]
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
-        let link = &self.shared.link();
+        let members = &self.shared.known_members();
         let known = self.shared.known_height();
-        let prove = |to_member| prove_page(&link.prover, to_member, request);
+        let prove = |to_member| prove_page(&members.prover, to_member, request);
         let found = self
             .shared
-            .read_from(link, request.state(known), prove)
+            .read_from(members, request.state(known), prove)
             .await;
         if !found.as_ref().is_err_and(ClientError::is_closed_key) {
             return found;
@@ -149,15 +149,15 @@ impl Client {
             return found;
         };
 
-        let prove_closing = |to_member| prove_page(&link.prover, to_member, asked);
+        let prove_closing = |to_member| prove_page(&members.prover, to_member, asked);
         let closings = self
             .shared
-            .read_from(link, asked.state(known), prove_closing);
+            .read_from(members, asked.state(known), prove_closing);
         let Ok(closings) = closings.await else {
             return found;
         };
         let limit = self.shared.options.limit;
-        frozen_page(request, &closings, &link.hedge, limit, prove)
+        frozen_page(request, &closings, &members.hedge, limit, prove)
             .await
             .map_or(found, Ok)
     }

@@ -89,7 +89,7 @@ impl Client {
             Ok(page) => Ok(value_in(page, found.ok(), rules)),
             Err(error) if error.is_closed_key() || error.is_not_current() => Err(error),
             // A custom transport need not support queries.
-            Err(_) if self.shared.link().transport.doors().is_empty() => found,
+            Err(_) if self.shared.known_members().transport.doors().is_empty() => found,
             Err(error) => Err(found.err().unwrap_or(error)),
         }
     }

@@ -291,7 +291,7 @@ impl Keyring {
     fn accepts(&self, seen: &Seen) -> bool {
         let shared = &self.client().shared;
         let sizes = shared.rules.sizes();
-        let listed = shared.link().transport.members_count();
+        let listed = shared.known_members().transport.members_count();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let is_recent = now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE;
 

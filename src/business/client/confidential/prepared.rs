@@ -106,7 +106,7 @@ impl Keyring {
         transactions: &[Transaction],
     ) -> Vec<Result<Box<Submitted>, ClientError>> {
         let shared = &self.client().shared;
-        if shared.link().needs_distances() {
+        if shared.known_members().needs_distances() {
             // The survey only finds the nearest member here, so the group can do without it.
             let _surveyed = timeout(SURVEY_LIMIT, shared.refresh_height()).await;
         }

@@ -318,7 +318,7 @@ impl Keyring {
     /// Returns how many members must say that a key has lost its name.
     pub(super) fn enough_to_revoke(&self) -> usize {
         let shared = &self.client().shared;
-        let listed = shared.link().transport.members_count();
+        let listed = shared.known_members().transport.members_count();
         (shared.rules.faults() + 1).min(listed).max(1)
     }
 

@@ -185,7 +185,7 @@ impl Origin {
 
     pub(super) fn of_client(client: &Client) -> Self {
         let shared = &client.shared;
-        let apis = shared.link().transport.doors().to_vec();
+        let apis = shared.known_members().transport.doors().to_vec();
         let members = Members::new(apis, shared.options.limit);
         Self::Members(Arc::new(Live {
             pages: Verified::new(members, shared.rules.clone()),

@@ -138,7 +138,7 @@ async fn send_waiting(client: Client) {
 /// Sends `body` to all listed members, until f + 1 of them have stored it, or all if fewer are
 /// listed.
 async fn store(client: &Client, body: Bytes) -> Result<(), AskError> {
-    let apis = client.shared.link().transport.doors().to_vec();
+    let apis = client.shared.known_members().transport.doors().to_vec();
     if apis.is_empty() {
         let reason = "erasable values need a transport with the HTTP addresses of the members";
         return Err(AskError::Broken(reason.into()));

@@ -86,7 +86,7 @@ pub struct Token {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Link {
+struct SignInLink {
     identity: Identity,
     expires_s: u64,
 }
@@ -196,7 +196,7 @@ impl Files {
             )));
         }
 
-        for (path, link) in self.all::<Link>(LINKS)? {
+        for (path, link) in self.all::<SignInLink>(LINKS)? {
             if link.expires_s <= now_s() {
                 fs::remove_file(path).ok();
             }
@@ -210,7 +210,7 @@ impl Files {
             groups: groups.to_vec(),
             registration: None,
         };
-        let link = Link {
+        let link = SignInLink {
             identity: self.identify(subject, name, public_name, &membership)?,
             expires_s: now_s().saturating_add(lifetime.as_secs()),
         };
@@ -326,7 +326,7 @@ impl Files {
     }
 
     pub(crate) fn sign_out_subject(&self, subject: &str) -> io::Result<()> {
-        for (path, link) in self.all::<Link>(LINKS)? {
+        for (path, link) in self.all::<SignInLink>(LINKS)? {
             if link.identity.subject == subject {
                 fs::remove_file(path)?;
             }
@@ -426,7 +426,7 @@ impl Files {
 
     /// Deletes the links, groups and addresses of the people whose files the operator has deleted.
     pub(crate) fn remove_erased_people(&self) -> io::Result<()> {
-        for (path, link) in self.all::<Link>(LINKS)? {
+        for (path, link) in self.all::<SignInLink>(LINKS)? {
             if self.is_erased(&link.identity)? {
                 fs::remove_file(path)?;
             }
@@ -518,7 +518,7 @@ impl Files {
     /// Uses up a link. Of several requests, only the one that removes the file gets its identity.
     pub(crate) fn take_link(&self, code: &str) -> io::Result<Option<Identity>> {
         let path = self.path_of(LINKS, code);
-        let Some(link) = read::<Link>(&path)? else {
+        let Some(link) = read::<SignInLink>(&path)? else {
             return Ok(None);
         };
 

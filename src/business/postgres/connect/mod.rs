@@ -5,9 +5,9 @@
 //! `pg_catalog`.
 
 mod address;
-mod link;
 mod pooler;
 mod siblings;
+mod stream;
 mod tls;
 mod watchdog;
 
@@ -27,7 +27,7 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage};
 
 pub use self::address::Address;
-pub(super) use self::link::Link;
+pub(super) use self::stream::ServerStream;
 use super::halt::Halt;
 
 /// The statements that start every session. The keepalives let the server notice a client that has
@@ -72,7 +72,7 @@ struct Connection {
     client: Client,
     /// The task that owns the socket.
     task: AbortHandle,
-    /// See [`Link::transfers`].
+    /// See [`ServerStream::transfers`].
     transfers: Arc<AtomicU64>,
     /// Signalled when a notification arrives on a channel that the session listens to.
     notified: Arc<Notify>,
@@ -227,9 +227,9 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
         config.options(options);
     }
 
-    let link = Link::open(address).await?;
-    let transfers = link.transfers.clone();
-    let connected = config.connect_raw(link, link::Opened).await;
+    let stream = ServerStream::open(address).await?;
+    let transfers = stream.transfers.clone();
+    let connected = config.connect_raw(stream, stream::Opened).await;
     Ok(connected.map(|(client, mut socket)| {
         let (closing, closed) = oneshot::channel();
         let notified = Arc::new(Notify::new());

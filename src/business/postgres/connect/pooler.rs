@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, duplex};
 use tokio_postgres::Client;
 
 use super::super::halt::Halt;
-use super::link::{Link, Opened};
+use super::stream::{Opened, ServerStream};
 use super::{Address, connect, in_time, text_of};
 
 /// How often each of two clients asks which server process it has.
@@ -30,7 +30,9 @@ async fn announced_process_id(client: &Client) -> Result<i32, Halt> {
     // `tokio-postgres` reveals the ID only in such a request, so we let it write one to memory.
     let (writer, mut request) = duplex(1024);
     let token = client.cancel_token();
-    token.cancel_query_raw(Link::plain(writer), Opened).await?;
+    token
+        .cancel_query_raw(ServerStream::plain(writer), Opened)
+        .await?;
 
     let _length_and_code = request.read_u64().await?;
     Ok(request.read_i32().await?)

@@ -51,7 +51,7 @@ pub(super) fn derivation(table: &Table<'_>, kind: &Kind) -> Result<Option<Deriva
 }
 
 /// Adds to `spaces`, which `items` declare, what depends on their references.
-pub(super) fn link(
+pub(super) fn resolve_references(
     items: &[Item<'_>],
     spaces: &mut [Space],
     edition: Edition,

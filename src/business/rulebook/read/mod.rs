@@ -92,7 +92,7 @@ pub(crate) fn rulebook(original: &str) -> Result<Rulebook, Error> {
     }
 
     let (zone, named_zone) = time_zone::read(&top, &pins)?;
-    derived::link(&items, &mut spaces, edition, &zone)?;
+    derived::resolve_references(&items, &mut spaces, edition, &zone)?;
 
     let has_partners = top.flag("partners")?;
     for (item, space) in items.iter().zip(&mut spaces) {

@@ -24,7 +24,7 @@ use consortium_engine_client::Api;
 use futures_util::future::LocalBoxFuture;
 
 use self::args::{BenchArgs, BenchMode, KeyOrder, Receiver, Store};
-use self::tls::Link;
+use self::tls::Transport;
 use crate::shared::plugins;
 use crate::shared::reads::proved;
 use crate::shell::failure::{ErrorName, Exit, Failure};
@@ -158,13 +158,13 @@ async fn measure(
         } else {
             for &members in &args.members {
                 let program = args.program.as_deref();
-                let measuring = bench.new_ledger(program, members, Link::Plain, &mut signals);
+                let measuring = bench.new_ledger(program, members, Transport::Plain, &mut signals);
                 reports.push(measuring.await?);
                 if let Some(program) = &args.baseline
                     && let Some(ours) = reports.last_mut()
                 {
                     let measuring =
-                        bench.new_ledger(Some(program), members, Link::Plain, &mut signals);
+                        bench.new_ledger(Some(program), members, Transport::Plain, &mut signals);
                     let report = measuring.await?;
                     check_report(&report)?;
                     ours.baseline = Some(Box::new(Baseline {
@@ -298,7 +298,7 @@ impl Bench<'_> {
         &self,
         program: Option<&Path>,
         members: u16,
-        link: Link,
+        transport: Transport,
         signals: &mut Signals,
     ) -> Result<Report, Failure> {
         let mut options = LedgerOptions::new(members, self.args.tables.name());
@@ -344,7 +344,7 @@ impl Bench<'_> {
         }
 
         let mut tokens = Vec::new();
-        if link == Link::TlsWithToken {
+        if transport == Transport::TlsWithToken {
             for member in cluster.all() {
                 tokens.push((member, require_tls_and_token(member).await?));
             }

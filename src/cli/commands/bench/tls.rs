@@ -14,7 +14,7 @@ use crate::shell::signals::Signals;
 
 /// How the clients reach a new ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Link {
+pub(super) enum Transport {
     Plain,
     TlsWithToken,
 }
@@ -41,10 +41,12 @@ impl Bench<'_> {
         rounds_count: u16,
         signals: &mut Signals,
     ) -> Result<(), Failure> {
-        let mut measure = async |link| {
+        let mut measure = async |transport| {
             let program = self.args.program.as_deref();
             let members = self.args.members[0];
-            let report = self.new_ledger(program, members, link, signals).await?;
+            let report = self
+                .new_ledger(program, members, transport, signals)
+                .await?;
             check_report(&report).map(|()| report)
         };
 
@@ -52,12 +54,12 @@ impl Bench<'_> {
         for number in 0..rounds_count {
             let (plain, tls) = if number % 2 == 0 {
                 (
-                    measure(Link::Plain).await?,
-                    measure(Link::TlsWithToken).await?,
+                    measure(Transport::Plain).await?,
+                    measure(Transport::TlsWithToken).await?,
                 )
             } else {
-                let tls = measure(Link::TlsWithToken).await?;
-                (measure(Link::Plain).await?, tls)
+                let tls = measure(Transport::TlsWithToken).await?;
+                (measure(Transport::Plain).await?, tls)
             };
 
             let plain_cpu_us_per_tx = cpu_us(&plain)?;

@@ -25,7 +25,7 @@ use crate::shared::reads::partial::Partial;
 use crate::shared::verification::proof::Proofs;
 use crate::shared::verification::stamps::StampOptions;
 use crate::shared::verification::stored::StoredLedger;
-use crate::shared::verification::{Found, Link, Report, trusted_genesis};
+use crate::shared::verification::{Found, OriginReport, Report, trusted_genesis};
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
 use crate::shell::output::Output;
@@ -155,7 +155,7 @@ pub fn of_genesis(genesis: &Genesis) -> Report {
     }
 }
 
-/// If this ledger was restored from an earlier one, checks the link between them as far as the
+/// If this ledger was restored from an earlier one, checks that origin as far as the
 /// `--predecessor` options allow. Any fault is added to `report`.
 pub(crate) fn check_predecessor(
     common: &Common,
@@ -175,7 +175,7 @@ pub(crate) fn check_predecessor(
         };
     };
 
-    let mut link = Link {
+    let mut origin = OriginReport {
         predecessor,
         followed: "named",
     };
@@ -211,14 +211,14 @@ pub(crate) fn check_predecessor(
                 .next();
             match what {
                 Some(what) => wrong(source.to_string(), what),
-                None => link.followed = "replayed",
+                None => origin.followed = "replayed",
             }
             end_us = legacy.carried.end_us().unwrap_or(end_us);
         } else {
-            link.followed = "document";
+            origin.followed = "document";
         }
 
-        if link.followed != "named" && genesis.founded_us < end_us {
+        if origin.followed != "named" && genesis.founded_us < end_us {
             report.ok = false;
             report.faults.push(Found {
                 file: path.display().to_string(),
@@ -233,7 +233,7 @@ pub(crate) fn check_predecessor(
         }
     }
 
-    report.successor_of = Some(link);
+    report.successor_of = Some(origin);
     Ok(())
 }
 

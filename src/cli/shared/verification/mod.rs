@@ -107,7 +107,7 @@ pub struct Report {
     pub(crate) view: Option<ViewReport>,
     /// The earlier ledger that this one was restored from, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) successor_of: Option<Link>,
+    pub(crate) successor_of: Option<OriginReport>,
 }
 
 /// A closed prefix whose book must be read from another archive.
@@ -133,7 +133,7 @@ pub struct Keeper {
 /// Identifies the earlier ledger and block that this ledger was restored from, and says how
 /// thoroughly that origin was checked.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Link {
+pub(crate) struct OriginReport {
     #[serde(flatten)]
     pub(crate) predecessor: Predecessor,
     /// How this ledger's origin in an earlier ledger was checked. `named` means that it was not
@@ -316,9 +316,9 @@ impl Report {
             rows.push(("disclosed", terminal::value(&proved.value)));
         }
         rows.extend(self.comparison.iter().flat_map(ComparisonReport::rows));
-        if let Some(link) = &self.successor_of {
-            let Predecessor { chain, height, .. } = link.predecessor;
-            let followed = link.followed;
+        if let Some(origin) = &self.successor_of {
+            let Predecessor { chain, height, .. } = origin.predecessor;
+            let followed = origin.followed;
             rows.push(("successor_of", format!("{chain} at {height} ({followed})")));
         }
         for seat in self.view.iter().flat_map(|view| &view.committee) {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use consortium_blocks::{Genesis, Link};
+use consortium_blocks::{BlockRef, Genesis};
 use consortium_committee::Height;
 use consortium_offline::stamps::{Coverage, Covering, Policy, audit_stamps, covering_stamp};
 use consortium_storage::{Access, Objects, without_secrets};
@@ -216,7 +216,7 @@ impl StampOptions {
         report: &mut Report,
     ) -> Result<Vec<Found>, Failure> {
         let policy = self.policy()?;
-        let verified = Link {
+        let verified = BlockRef {
             height: report.height,
             digest: report.digest,
         };

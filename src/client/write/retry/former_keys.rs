@@ -36,7 +36,7 @@ use crate::connect::denial::Denials;
 use crate::connect::gather::{Next, Patience, Plan, Response, gather};
 use crate::error::timed_out;
 use crate::write::ids::{ATTEMPTS_MAX, STALE_EPOCH_CODE, id_of_attempt};
-use crate::write::link::Link;
+use crate::write::known_members::KnownMembers;
 use crate::write::safeguard::may_have_confidential_spaces;
 use crate::{AskError, ClientError, Shared};
 
@@ -215,8 +215,8 @@ impl Shared {
         id: &str,
         start: Instant,
     ) -> Result<Option<ProvedAttempt>, ClientError> {
-        let link = self.link();
-        let prover = &link.prover.short();
+        let members = self.known_members();
+        let prover = &members.prover.short();
         let ask = |member, limit| async move {
             match prover.attempt(member, former.key, id, limit).await {
                 Ok(attempt) => Ok(Lookup::Proved(Box::new(attempt))),
@@ -227,7 +227,7 @@ impl Shared {
         };
 
         let is_proved = |lookup: &Lookup| matches!(lookup, Lookup::Proved(_));
-        let mut poll = self.poll(&link, start, ask, is_proved).await?;
+        let mut poll = self.poll(&members, start, ask, is_proved).await?;
         let support = poll.support(|lookup| *lookup == Lookup::Unproved);
         match poll.answers.pop() {
             Some(Lookup::Proved(attempt)) => Ok(Some(*attempt)),
@@ -261,8 +261,8 @@ impl Shared {
 
     #[crate::compiled_once]
     async fn ask_former_keys(&self, start: Instant) -> Result<Cached, ClientError> {
-        let link = self.link();
-        let apis = link.transport.doors();
+        let members = self.known_members();
+        let apis = members.transport.doors();
         let path = &format!("/v1/former-keys/{}", self.secret.public());
         let ask = |member: usize, limit| async move {
             // A custom transport has no HTTP addresses.
@@ -275,7 +275,7 @@ impl Shared {
             listed.keys.sort_unstable();
             Ok(listed)
         };
-        let poll = self.poll(&link, start, ask, |_| false).await?;
+        let poll = self.poll(&members, start, ask, |_| false).await?;
 
         let claimed = poll.answers.iter().flat_map(|answer| &answer.keys);
         let claimed: BTreeSet<FormerKey> = claimed.copied().collect();
@@ -305,7 +305,7 @@ impl Shared {
     /// last one. Fails if no member answers in time, or if all deny access.
     pub(super) async fn poll<T: PartialEq, F>(
         &self,
-        link: &Link,
+        members: &KnownMembers,
         start: Instant,
         question: impl Fn(usize, Duration) -> F,
         is_proved: impl Fn(&T) -> bool,
@@ -313,7 +313,7 @@ impl Shared {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let listed = link.transport.members_count();
+        let listed = members.transport.members_count();
         let faults = self.rules.faults().max(Sizes::of(listed.max(1)).f);
         let needed = (faults + 1).min(listed).max(1);
 

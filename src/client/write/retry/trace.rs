@@ -145,7 +145,8 @@ impl Shared {
     /// Returns the chain of the ledger from which this one was restored, if there is one.
     pub async fn predecessor(&self) -> Result<Option<Digest>, ClientError> {
         let rules = &self.rules;
-        let predecessor_in = |genesis: &Genesis| genesis.successor_of.map(|link| link.chain);
+        let predecessor_in =
+            |genesis: &Genesis| genesis.successor_of.map(|predecessor| predecessor.chain);
         if let Some(genesis) = rules.genesis() {
             return Ok(predecessor_in(genesis));
         }
@@ -177,12 +178,12 @@ impl Shared {
 
     /// Returns this key's transaction with `id`, if a member proves one.
     async fn proved_attempt(&self, id: &str) -> Option<ProvedAttempt> {
-        let link = self.link();
-        let prover = link.prover.short();
+        let members = self.known_members();
+        let prover = members.prover.short();
         let signer = self.secret.public();
         let prove = |member, limit| prover.attempt(member, signer, id, limit);
 
-        let found = link.hedge.first(self.options.limit, prove).await;
+        let found = members.hedge.first(self.options.limit, prove).await;
         found.ok().map(|(_, proved)| proved)
     }
 

@@ -53,8 +53,8 @@ impl Shared {
         questions: Vec<Vec<IdOfKey>>,
         start: Instant,
     ) -> Vec<bool> {
-        let link = self.link();
-        let apis = link.transport.doors();
+        let members = self.known_members();
+        let apis = members.transport.doors();
         let names = &questions.concat();
         let ask = |member: usize, limit| async move {
             let Some(api) = apis.get(member) else {
@@ -68,7 +68,7 @@ impl Shared {
             }
         };
 
-        let Ok(poll) = self.poll(&link, start, ask, |_| false).await else {
+        let Ok(poll) = self.poll(&members, start, ask, |_| false).await else {
             return vec![false; questions.len()];
         };
 

@@ -15,7 +15,7 @@ mod views;
 
 use consortium_blocks::body::{Checkpoint, Freeze, Reconfiguration};
 use consortium_blocks::receipts::{Frontier, outcome_digest};
-use consortium_blocks::{BatchRef, Clients, FORMAT_VERSION, Link, Transaction};
+use consortium_blocks::{BatchRef, BlockRef, Clients, FORMAT_VERSION, Transaction};
 use consortium_committee::SeatSet;
 use consortium_crypto::Domain;
 use proptest::prelude::*;
@@ -409,16 +409,16 @@ fn the_state_root_stands_in_sealed_headers_alone() {
     assert!(applied.block.header.state.is_some());
 }
 
-/// A checkpoint body of the snapshot at `link`, which is signed by nobody.
-fn checkpoint(link: Link) -> Body {
-    checkpoint_of(link, 0)
+/// A checkpoint body of the snapshot at `block_ref`, which is signed by nobody.
+fn checkpoint(block_ref: BlockRef) -> Body {
+    checkpoint_of(block_ref, 0)
 }
 
 /// Like [`checkpoint`], for a snapshot of this size.
-fn checkpoint_of(link: Link, bytes: u64) -> Body {
+fn checkpoint_of(block_ref: BlockRef, bytes: u64) -> Body {
     Body::Checkpoint(Checkpoint {
-        height: link.height,
-        header: link.digest,
+        height: block_ref.height,
+        header: block_ref.digest,
         manifest: Digest::ZERO,
         state: Digest::ZERO,
         bytes,
@@ -429,8 +429,8 @@ fn checkpoint_of(link: Link, bytes: u64) -> Body {
     })
 }
 
-fn tip(ledger: &Ledger) -> Link {
-    Link {
+fn tip(ledger: &Ledger) -> BlockRef {
+    BlockRef {
         height: ledger.height(),
         digest: ledger.tip_digest(),
     }
@@ -457,7 +457,7 @@ fn apply_body(ledger: &mut Ledger, body: Body) -> Applied {
 }
 
 #[test]
-fn the_header_after_a_checkpoint_links_to_it() {
+fn the_header_after_a_checkpoint_refers_to_it() {
     let mut ledger = with_snapshots(8);
     let open = tip(&ledger);
     assert_eq!(
@@ -477,15 +477,15 @@ fn the_header_after_a_checkpoint_links_to_it() {
 fn a_checkpoint_of_anything_but_the_open_snapshot_is_an_empty_block() {
     let mut ledger = with_snapshots(8);
     let open = tip(&ledger);
-    let other = Link {
+    let other = BlockRef {
         digest: Digest::ZERO,
         ..open
     };
-    let lower = Link {
+    let lower = BlockRef {
         height: Height(7),
         ..open
     };
-    for wrong in [other, lower, Link::default()] {
+    for wrong in [other, lower, BlockRef::default()] {
         let applied = apply_body(&mut ledger, checkpoint(wrong));
         assert_eq!(applied.effect, None);
         assert_eq!(applied.block.body, Body::Transactions(Vec::new()));

@@ -36,18 +36,18 @@ impl Model {
         self.state_bytes += self.growth_bytes;
         self.schedule.is_asked |= self.is_always_asked;
 
-        let link = Link {
+        let block_ref = BlockRef {
             height: self.height,
             digest: Digest::ZERO,
         };
         self.schedule.track_sizes(4);
         self.schedule.apply(
-            link,
+            block_ref,
             body,
             self.operation_bytes,
             &CheckpointRules::default(),
         );
-        if self.schedule.open == Some(link) {
+        if self.schedule.open == Some(block_ref) {
             self.snapshot_bytes = self.state_bytes;
         }
     }

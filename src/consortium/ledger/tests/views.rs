@@ -97,7 +97,7 @@ fn the_first_answer_to_the_newest_assemble_block_ends_the_view() {
     }
     let applied = order(&mut ledger, Body::Reconfiguration(answer));
     assert_eq!(applied.effect, Some(Effect::Reconfigured));
-    let made = Link {
+    let made = BlockRef {
         height: applied.block.header.height,
         digest: applied.digest,
     };

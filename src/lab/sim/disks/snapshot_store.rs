@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 use consortium_application::Application;
-use consortium_blocks::{Body, Link, Step};
+use consortium_blocks::{BlockRef, Body, Step};
 use consortium_bootstrap::{Held, Target};
 use consortium_checkpoint::{Leaf, Manifest, Page};
 use consortium_committee::{Certificate, Height, Taken, ViewId};
@@ -35,7 +35,7 @@ pub(crate) struct SnapshotStore {
     /// The member's own ledger height if it needs to fetch a checkpoint, or `None` if it does not.
     pub(crate) wanted: Option<Height>,
     /// The recent block that the member must reach after the bootstrap.
-    pub(crate) anchor: Option<Link>,
+    pub(crate) anchor: Option<BlockRef>,
     target: Option<Box<Target>>,
     pages: Vec<Page>,
     /// The segments of the snapshot that is being fetched.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use consortium_api::{self as api, Host, Proving, Refusal};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{
-    CheckpointRules, Header, Link, Parameters, SignedGroup, Transaction, ViewRules, codec,
+    BlockRef, CheckpointRules, Header, Parameters, SignedGroup, Transaction, ViewRules, codec,
 };
 use consortium_committee::{Height, Taken};
 use consortium_crypto::{Digest, Verifier};
@@ -467,10 +467,14 @@ async fn who_keeps_all_blocks_takes_them_though_a_checkpoint_is_shorter() {
     ends_well(folder.path(), nodes).await;
 }
 
-/// Starts a member of a ledger of its own that awaits `link`, and says why it does not.
-fn start_awaiting(folder: &Path, link: Link) -> Result<Node, String> {
+/// Starts a member of a ledger of its own that awaits `block_ref`, and says why it does not.
+fn start_awaiting(folder: &Path, block_ref: BlockRef) -> Result<Node, String> {
     let data = member_dir(folder, 0).join("data");
-    let written = write_sealed(&data.join("bootstrap"), "anchor", &codec::encode(&link));
+    let written = write_sealed(
+        &data.join("bootstrap"),
+        "anchor",
+        &codec::encode(&block_ref),
+    );
     written.expect("written");
     start(folder, 0, None).map_err(|error| error.to_string())
 }
@@ -488,13 +492,13 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
     let anchor = member_dir(dir, 0).join("data/bootstrap/anchor");
 
     // One that it came to before.
-    let node = start_awaiting(dir, Link { height, digest }).expect("it is that block");
+    let node = start_awaiting(dir, BlockRef { height, digest }).expect("it is that block");
     assert!(!anchor.exists(), "there is nothing to wait for");
     node.shutdown().expect("a clean end");
     let other = Digest([7; 32]);
     let why = start_awaiting(
         dir,
-        Link {
+        BlockRef {
             height,
             digest: other,
         },
@@ -508,7 +512,7 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
     assert!(anchor.exists(), "the next start compares again");
 
     // One that it has not come to: it is compared when it is applied.
-    let tip = Link {
+    let tip = BlockRef {
         height: Height(1 << 40),
         digest: other,
     };
@@ -516,7 +520,7 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
     let height = node.handle().tip().header.height;
     assert!(anchor.exists());
     node.shutdown().expect("a clean end");
-    let next = Link {
+    let next = BlockRef {
         height: height.next(),
         digest: other,
     };

@@ -1,7 +1,7 @@
 //! A register of four founders that tests change one operation at a time.
 
 use consortium_blocks::body::{NextSeat, Reconfiguration};
-use consortium_blocks::{Founder, GENESIS_VERSION, Genesis, Link, Parameters};
+use consortium_blocks::{BlockRef, Founder, GENESIS_VERSION, Genesis, Parameters};
 use consortium_committee::{Height, KeyProof, MemberId, ViewId};
 use consortium_crypto::internal::simulated_key;
 use consortium_crypto::internal::simulated_verifier;
@@ -51,7 +51,7 @@ impl Members {
         };
         Self {
             register: Register::genesis(&genesis),
-            marks: Marks::new(Link {
+            marks: Marks::new(BlockRef {
                 height: Height(0),
                 digest: genesis.header().digest(),
             }),

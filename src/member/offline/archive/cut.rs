@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 use consortium_blocks::codec;
-use consortium_blocks::{BatchRef, Body, Header, Link};
+use consortium_blocks::{BatchRef, BlockRef, Body, Header};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, Domain};
 use consortium_replica::{Block, Record};
@@ -91,7 +91,7 @@ pub(super) struct Cutter {
     /// The height after which the archive's next extent starts.
     archived: Height,
     /// The last block of the archive's newest extent, which the log must agree with.
-    newest: Option<Link>,
+    newest: Option<BlockRef>,
     /// The first height of each run of blocks that the archive lacks.
     wanted: BTreeSet<Height>,
     /// The heights at which an extent must end although it is not full.
@@ -99,7 +99,7 @@ pub(super) struct Cutter {
     /// Whether some blocks before the last one are not in the log.
     is_pruned: bool,
     /// The last block that was processed or skipped as already archived. It is initially genesis.
-    last: Link,
+    last: BlockRef,
     /// The range of blocks that is still being filled.
     growing: Stretch,
     /// The complete ranges of blocks that no certificate covers yet.
@@ -108,7 +108,7 @@ pub(super) struct Cutter {
     /// The newest block certificate that we have seen for any of the processed blocks.
     certificate: Option<Certificate>,
     /// The newest certified block in the log, even if it was skipped. It is initially genesis.
-    pub(super) certified: Link,
+    pub(super) certified: BlockRef,
 }
 
 impl Stretch {
@@ -203,8 +203,13 @@ impl Stretch {
 
 impl Cutter {
     /// Creates a cutter for the chain that starts with `genesis`, and the archive with `listing`.
-    pub(super) fn new(genesis: &Header, cut: Cut, listing: &Listing, newest: Option<Link>) -> Self {
-        let start = Link {
+    pub(super) fn new(
+        genesis: &Header,
+        cut: Cut,
+        listing: &Listing,
+        newest: Option<BlockRef>,
+    ) -> Self {
+        let start = BlockRef {
             height: Height(0),
             digest: genesis.digest(),
         };
@@ -311,7 +316,7 @@ impl Cutter {
             return Err(ArchiveError::OtherChain { height, chain });
         }
 
-        let Link {
+        let BlockRef {
             height: last,
             digest: before,
         } = self.last;
@@ -361,7 +366,7 @@ impl Cutter {
             }
         }
 
-        self.last = Link { height, digest };
+        self.last = BlockRef { height, digest };
         if self.growing.is_asleep() {
             for batch in block.body.batches() {
                 self.batches.remove(&batch.digest());
@@ -432,7 +437,7 @@ impl Cutter {
     ) -> Result<Vec<(Stretch, Proof)>, ArchiveError> {
         let ballot = certificate.ballot;
         if self.certified.height < ballot.height && ballot.height <= self.last.height {
-            self.certified = Link {
+            self.certified = BlockRef {
                 height: ballot.height,
                 digest: ballot.digest,
             };

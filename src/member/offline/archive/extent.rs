@@ -226,7 +226,7 @@ impl Extent {
         let body: Body = codec::decode(reader.prefixed()?, BODY_BYTES_MAX).map_err(wrong)?;
         let digest = header.digest();
 
-        self.links(height, &header)?;
+        self.check_parent(height, &header)?;
         if header.body != body.root() {
             return Err("its body does not match its header".into());
         }
@@ -262,7 +262,7 @@ impl Extent {
         Ok(())
     }
 
-    fn links(&self, height: Height, header: &Header) -> Result<(), String> {
+    fn check_parent(&self, height: Height, header: &Header) -> Result<(), String> {
         let Opening { chain, view, .. } = self.opening;
         if header.height != height {
             return Err(format!(

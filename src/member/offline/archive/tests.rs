@@ -7,7 +7,7 @@ use std::thread;
 
 use bytes::Bytes;
 use consortium_blocks::codec;
-use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
+use consortium_blocks::{BatchRef, BlockRef, Body, FORMAT_VERSION, Header, ReceiptRoot};
 use consortium_committee::{Certificate, Kind as Vote, Regency, SeatSet, ViewId};
 use consortium_crypto::{Domain, Signature};
 use consortium_datadir::Config;
@@ -66,8 +66,8 @@ fn header(height: u64, previous: Digest, body: &Body) -> Header {
         },
         state: (height == 9).then_some(Digest([0x55; 32])),
         timestamp_us: 1_000 * height,
-        checkpoint: Link::default(),
-        reconfiguration: Link {
+        checkpoint: BlockRef::default(),
+        reconfiguration: BlockRef {
             height: Height(5),
             digest: Digest([0x44; 32]),
         },

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_blocks::{Genesis, Header, Link};
+use consortium_blocks::{BlockRef, Genesis, Header};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
 use consortium_datadir::forgettable::files::{FOLDER, Files};
@@ -216,7 +216,7 @@ impl Archiver {
         let read = |(first, last)| newest(objects, chain, first, last, self.extent_bytes_max);
         let header = self.listing.end().map(read).transpose()?;
         self.time_us = header.as_ref().map(|header| header.timestamp_us);
-        let link = header.map(|header| Link {
+        let block_ref = header.map(|header| BlockRef {
             height: header.height,
             digest: header.digest(),
         });
@@ -229,7 +229,7 @@ impl Archiver {
 
         self.height = self.listing.head();
         self.schedule.reset();
-        self.cutter = Cutter::new(&self.genesis, self.cut, &self.listing, link);
+        self.cutter = Cutter::new(&self.genesis, self.cut, &self.listing, block_ref);
         self.oldest_file = log_files::oldest(&self.log_dir);
         self.follower = Follower::read_only(&self.log_dir, self.store);
         self.log = LogReader::read_only(&self.log_dir, self.store);
@@ -297,7 +297,7 @@ impl Archiver {
     }
 
     /// Returns the member's newest certified block, as of the last round.
-    pub(super) fn certified(&self) -> Link {
+    pub(super) fn certified(&self) -> BlockRef {
         self.cutter.certified
     }
 

@@ -227,9 +227,10 @@ impl<'a> Archive<'a> {
 
     /// Returns the step that has started the view of `header`.
     fn step_before(&self, header: &Header) -> Result<Option<Step>> {
-        let link = header.reconfiguration;
-        let is_wanted =
-            |step: &Step| step.header.digest() == link.digest && step.header.view < header.view;
+        let block_ref = header.reconfiguration;
+        let is_wanted = |step: &Step| {
+            step.header.digest() == block_ref.digest && step.header.view < header.view
+        };
 
         // A step is much smaller than its extent, but is stored separately only with a checkpoint.
         match archive::read_step(self.objects, &self.chain, header.view) {
@@ -238,7 +239,11 @@ impl<'a> Archive<'a> {
             Err(ReadError::Store(error)) => return Err(VerifyError::from(error).into()),
         }
 
-        for piece in self.pieces.iter().filter(|piece| piece.last == link.height) {
+        for piece in self
+            .pieces
+            .iter()
+            .filter(|piece| piece.last == block_ref.height)
+        {
             if let Some(step) = self.read(piece)?.end.filter(is_wanted) {
                 return Ok(Some(step));
             }

@@ -470,7 +470,7 @@ impl<'a> Walk<'a> {
 
             self.blocks += 1;
             self.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
-            let linked = self.links(block);
+            let linked = self.check_parent(block);
             // Record the committee change even if this block does not link to the previous one,
             // because later blocks are signed by the new committee.
             let handed = self.hand_over(block, *digest, position);
@@ -507,7 +507,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn links(&self, block: &Block) -> Result<(), String> {
+    fn check_parent(&self, block: &Block) -> Result<(), String> {
         let Tip {
             header: tip,
             digest: tip_digest,

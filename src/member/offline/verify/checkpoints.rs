@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use consortium_blocks::{Link, Step, ViewChain};
+use consortium_blocks::{BlockRef, Step, ViewChain};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Verifier;
 use consortium_datadir::store::snapshot_store::{
@@ -177,13 +177,13 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
 
     for pair in proof.headers.windows(2) {
         let digest = pair[0].digest();
-        let link = Link {
+        let block_ref = BlockRef {
             height: pair[0].height,
             digest,
         };
         // If the proof was downloaded during a bootstrap, it skips the intermediate headers. The
         // later header must then refer directly to the checkpoint block.
-        if pair[1].checkpoint != link {
+        if pair[1].checkpoint != block_ref {
             let followed = pair[1].follows(&pair[0], &digest);
             followed.map_err(|error| error.to_string())?;
         }

@@ -206,8 +206,8 @@ impl Replay {
         }
     }
 
-    /// Applies the next block, whose links have been checked. If the resulting header differs from
-    /// the stored one, the replay stops and the error names the differing fields.
+    /// Applies the next block, whose hash links have been checked. If the resulting header differs
+    /// from the stored one, the replay stops and the error names the differing fields.
     pub(super) fn apply(&mut self, block: Block, groups: Vec<Group>) -> Result<Applied, String> {
         assert!(
             !self.stopped,

@@ -355,7 +355,7 @@ impl<'a> Walk<'a> {
         }
 
         let digest = block.header.digest();
-        let linked = self.links(&block, digest);
+        let linked = self.check_parent(&block, digest);
         // Record the committee change even if this block does not link to the previous one, because
         // later blocks are signed by the new committee.
         let next_view = self.record_next_view(&block, digest, position);
@@ -381,7 +381,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Checks that the block follows the previous one. The error gives the faulty height.
-    fn links(&mut self, block: &Block, digest: Digest) -> Result<(), (Height, String)> {
+    fn check_parent(&mut self, block: &Block, digest: Digest) -> Result<(), (Height, String)> {
         let Tip {
             header: tip,
             digest: tip_digest,

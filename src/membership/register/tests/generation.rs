@@ -2,7 +2,7 @@
 //! not.
 
 use consortium_blocks::body::NextSeat;
-use consortium_blocks::{Call, Link};
+use consortium_blocks::{BlockRef, Call};
 use consortium_crypto::SecretKey;
 
 use super::super::*;
@@ -27,7 +27,7 @@ impl Bench {
         land.register.rules = *rules;
         land.register.freeze(FROM);
         let digest = Digest([9; 32]);
-        let at = Link {
+        let at = BlockRef {
             height: FROM,
             digest,
         };
@@ -306,7 +306,7 @@ fn everybody_seated_makes_no_key() {
     bench.land.register.rules.everyone_below = 100;
     bench.land.register.freeze(FROM);
     let committee: Vec<MemberId> = (0..7).map(|n| bench.land.id(n)).collect();
-    let at = Link {
+    let at = BlockRef {
         height: FROM,
         digest: Digest([9; 32]),
     };

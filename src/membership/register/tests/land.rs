@@ -2,7 +2,7 @@
 //! marked blocks have made-up digests.
 
 use consortium_blocks::body::{Body, NextSeat, Reconfiguration};
-use consortium_blocks::{Founder, Link, Parameters};
+use consortium_blocks::{BlockRef, Founder, Parameters};
 use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_crypto::{Domain, Hasher, SecretKey};
 
@@ -146,7 +146,7 @@ impl Land {
         };
         let mut marks = Marks::default();
         for height in (0..=800).step_by(8) {
-            marks.push(Link {
+            marks.push(BlockRef {
                 height: Height(height),
                 digest: digest_at(height),
             });

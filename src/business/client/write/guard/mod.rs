@@ -332,7 +332,7 @@ impl Shared {
         }
 
         // A custom transport has no HTTP addresses, so it cannot look up spaces.
-        self.link().transport.doors().is_empty() || !is_possible(self.rules.genesis())
+        self.known_members().transport.doors().is_empty() || !is_possible(self.rules.genesis())
     }
 
     /// Returns whether the check of `operation` is going to look at the list of spaces.
@@ -371,7 +371,10 @@ impl Shared {
     fn new_answers(&self, earlier: Option<&Spaces<MemberAnswers>>) -> MemberAnswers {
         let members = match earlier {
             Some(earlier) => earlier.source.members.clone(),
-            None => Members::new(self.link().transport.doors().to_vec(), self.options.limit),
+            None => Members::new(
+                self.known_members().transport.doors().to_vec(),
+                self.options.limit,
+            ),
         };
         MemberAnswers::new(members, &self.rules, self.known_height()).for_signing(&self.queries)
     }

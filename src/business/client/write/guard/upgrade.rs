@@ -183,7 +183,7 @@ impl Shared {
     ) -> Result<(), ClientError> {
         // A custom transport has no HTTP addresses, so it cannot look anything up.
         let findings = &self.guard.findings;
-        if findings.is_settled || self.link().transport.doors().is_empty() {
+        if findings.is_settled || self.known_members().transport.doors().is_empty() {
             return Ok(());
         }
         let needed = needed();

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use consortium_application::Paged;
 use consortium_blocks::receipts::ReceiptTree;
-use consortium_blocks::{BatchRef, Body, Header, Link};
+use consortium_blocks::{BatchRef, BlockRef, Body, Header};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_membership::register::Register;
@@ -567,22 +567,22 @@ impl TableWriter {
             self.remembered.push_back((height, expiry));
         }
 
-        let link = Link {
+        let block_ref = BlockRef {
             height,
             digest: block.digest,
         };
         if block.is_checkpoint {
-            self.parts.checkpoint = link;
+            self.parts.checkpoint = block_ref;
         }
         if let Some(views) = block.views {
             if views.present != self.parts.views.present {
-                self.parts.reconfiguration = link;
+                self.parts.reconfiguration = block_ref;
             }
             self.parts.views = *views;
         }
 
         self.parts.snapshots = block.snapshots;
-        self.parts.marks.push(link);
+        self.parts.marks.push(block_ref);
         self.parts.tip = block.header;
         Ok(())
     }

@@ -8,7 +8,7 @@
 use std::fs;
 use std::path::Path;
 
-use consortium_blocks::Link;
+use consortium_blocks::BlockRef;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium_bootstrap::{Held, Target};
 use consortium_committee::{Height, ViewId};
@@ -41,7 +41,7 @@ pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
 
 /// Returns the anchor, a recent block that a quorum signed during our bootstrap. Our chain must
 /// contain this block. Returns `None` if there is no anchor or our chain has already reached it.
-pub(crate) fn anchor(data: &Path) -> Result<Option<Link>, SealedError> {
+pub(crate) fn anchor(data: &Path) -> Result<Option<BlockRef>, SealedError> {
     let bytes = read_sealed(&data.join(BOOTSTRAP), ANCHOR)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()))
 }

@@ -329,7 +329,7 @@ impl Driver<'_> {
                 let tally = self.bootstrap.machine().tally();
                 tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");
             }
-            Write::Anchor(link) => write_sealed(folder, ANCHOR, &codec::encode(&link))?,
+            Write::Anchor(block_ref) => write_sealed(folder, ANCHOR, &codec::encode(&block_ref))?,
             Write::Finish => {
                 let path = folder.join(WANTED);
                 fs::remove_file(&path).map_err(|source| NodeError::System {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_blocks::{Genesis, Link, time};
+use consortium_blocks::{BlockRef, Genesis, time};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_storage::{Objects, ObjectsError, in_parallel};
@@ -77,7 +77,7 @@ struct Auditor<'a> {
 pub fn audit_stamps(
     objects: &Objects,
     genesis: &Genesis,
-    verified: Link,
+    verified: BlockRef,
     policy: Option<&Policy>,
 ) -> Result<Audit, ObjectsError> {
     // Blocks are archived before their stamps, so they are listed after them.
@@ -141,7 +141,7 @@ impl Auditor<'_> {
     /// Records the next valid stamp.
     fn take(&mut self, stamp: &Stamp) {
         let Stamp { id, token, .. } = stamp;
-        self.check_links(stamp);
+        self.check_renewals(stamp);
         self.tokens.insert(id.clone(), stamp.renewal().sha256);
 
         let mut trusted_seconds = None;
@@ -171,7 +171,7 @@ impl Auditor<'_> {
     }
 
     /// Compares the stamps that `stamp` renews with those in the archive.
-    fn check_links(&mut self, stamp: &Stamp) {
+    fn check_renewals(&mut self, stamp: &Stamp) {
         let renews = &stamp.statement.renews;
         let previous = self.tokens.keys().next_back();
         let previous = previous.filter(|id| id.writer == stamp.id.writer);

@@ -1,12 +1,13 @@
-//! Links each stamp to earlier ones, and checks that an old stamp was renewed in time.
+//! Lets each stamp renew earlier ones, and checks that an old stamp was renewed in time.
 //!
 //! The key of an expired certificate may leak unnoticed, and can then backdate tokens. An old token
 //! therefore counts only if a newer one shows that it existed before the first certificate of
 //! its chain expired. This is the idea of RFC 4998.
 //!
-//! Ten years have 87,600 hours, so following one link at a time would be slow. The links form a
-//! skip list instead: stamp 14 renews 13, 12 and 8, and any path has a logarithmic length. A stamp
-//! also renews the newest one of each other writer, so a chain outlasts the member that wrote it.
+//! Ten years have 87,600 hours, so following one renewal at a time would be slow. The renewals form
+//! a skip list instead: stamp 14 renews 13, 12 and 8, and any path has a logarithmic length. A
+//! stamp also renews the newest one of each other writer, so a chain outlasts the member that wrote
+//! it.
 
 use consortium_storage::ObjectsError;
 
@@ -27,7 +28,7 @@ pub(super) fn to_renew(
     if let Some(previous) = previous {
         renews.clone_from(&previous.statement.renews);
         renews.retain(|renewal| renewal.id.writer == writer);
-        push_link(&mut renews, previous.renewal());
+        push_renewal(&mut renews, previous.renewal());
     }
 
     let newest = stamps.by_writer().filter_map(<[StampId]>::last);
@@ -40,11 +41,12 @@ pub(super) fn to_renew(
     Ok(renews)
 }
 
-/// Appends `newest`, and keeps only the links whose numbers are divisible by a higher power of two.
-pub(super) fn push_link(links: &mut Vec<Renewal>, newest: Renewal) {
-    let level = |link: &Renewal| link.id.number.trailing_zeros();
-    links.retain(|link| level(link) > level(&newest));
-    links.push(newest);
+/// Appends `newest`, and keeps only the renewals whose numbers are divisible by a higher power of
+/// two.
+pub(super) fn push_renewal(renewals: &mut Vec<Renewal>, newest: Renewal) {
+    let level = |renewal: &Renewal| renewal.id.number.trailing_zeros();
+    renewals.retain(|renewal| level(renewal) > level(&newest));
+    renewals.push(newest);
 }
 
 /// A trusted stamp that renews an earlier one.
@@ -136,13 +138,13 @@ fn newest_until(
 /// Returns whether digests lead from `new` to the token of `old`. The stamps in between need not be
 /// trusted, because only their digests are used.
 fn renews(stamps: &Stamps<'_>, new: &Stamp, old: &Stamp) -> Result<bool, ObjectsError> {
-    let mut link = nearest(&new.statement.renews, &old.id).cloned();
-    while let Some(next) = link {
+    let mut renewal = nearest(&new.statement.renews, &old.id).cloned();
+    while let Some(next) = renewal {
         if next.id == old.id {
             return Ok(next == old.renewal());
         }
 
-        link = match stamps.read(&next.id)? {
+        renewal = match stamps.read(&next.id)? {
             Ok(stamp) if stamp.renewal() == next => {
                 nearest(&stamp.statement.renews, &old.id).cloned()
             }
@@ -152,9 +154,10 @@ fn renews(stamps: &Stamps<'_>, new: &Stamp, old: &Stamp) -> Result<bool, Objects
     Ok(false)
 }
 
-/// Returns the link that leads closest to `target` without passing it.
-pub(super) fn nearest<'a>(links: &'a [Renewal], target: &StampId) -> Option<&'a Renewal> {
-    let links = links.iter();
-    let ahead = links.filter(|link| link.id.writer == target.writer && link.id >= *target);
-    ahead.min_by_key(|link| &link.id)
+/// Returns the renewal that leads closest to `target` without passing it.
+pub(super) fn nearest<'a>(renewals: &'a [Renewal], target: &StampId) -> Option<&'a Renewal> {
+    let renewals = renewals.iter();
+    let ahead =
+        renewals.filter(|renewal| renewal.id.writer == target.writer && renewal.id >= *target);
+    ahead.min_by_key(|renewal| &renewal.id)
 }

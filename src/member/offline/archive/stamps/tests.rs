@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use consortium_blocks::Link;
+use consortium_blocks::BlockRef;
 use consortium_crypto::Digest;
 use consortium_datadir::Config;
 use consortium_datadir::testing::{World, block_at};
@@ -118,7 +118,7 @@ impl Ledger {
     }
 
     fn audit(&self, policy: Option<&Policy>) -> Audit {
-        let verified = Link {
+        let verified = BlockRef {
             height: Height(40),
             digest: self.header(40).digest(),
         };
@@ -323,7 +323,7 @@ fn the_audit_rejects_an_old_gap_and_stamps_of_another_chain() {
 
     for height in [Height(38), Height(40)] {
         let digest = Digest::ZERO;
-        let forged = Link { height, digest };
+        let forged = BlockRef { height, digest };
         let audit = audit_stamps(&ledger.objects(), genesis, forged, Some(&policy));
         assert_eq!(audit.unwrap().foreign, Some(height));
     }
@@ -476,18 +476,18 @@ fn ten_years_of_stamps_are_linked_by_short_paths() {
         heights: Span::default(),
     };
 
-    // The links of each stamp, by its number.
-    let mut links = vec![Vec::new(), Vec::new()];
+    // The renewals of each stamp, by its number.
+    let mut renewals = vec![Vec::new(), Vec::new()];
     for number in 1..STAMPS {
-        let mut next = links[number as usize].clone();
+        let mut next = renewals[number as usize].clone();
         let (id, sha256) = (id(number), Digest::ZERO);
-        renewal::push_link(&mut next, Renewal { id, sha256 });
+        renewal::push_renewal(&mut next, Renewal { id, sha256 });
         assert!(next.len() <= 17);
-        links.push(next);
+        renewals.push(next);
     }
 
     for target in (1..STAMPS).step_by(97) {
-        let next = |number: &u64| renewal::nearest(&links[*number as usize], &id(target));
+        let next = |number: &u64| renewal::nearest(&renewals[*number as usize], &id(target));
         let path = std::iter::successors(Some(STAMPS), |number| Some(next(number)?.id.number));
         let path = Vec::from_iter(path);
         assert_eq!(path.last(), Some(&target));

@@ -8,7 +8,7 @@
 //! - Only blocks that are recent under the policy may be missing or lack a timely stamp. Tested by
 //!   `the_audit_rejects_an_old_gap_and_stamps_of_another_chain`.
 
-use consortium_blocks::{Genesis, Link};
+use consortium_blocks::{BlockRef, Genesis};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_storage::ObjectsError;
@@ -28,7 +28,7 @@ pub(super) struct Timely {
 /// A walk along the chain, which looks at each block at most once.
 pub(super) struct Walk<'a> {
     policy: &'a Policy,
-    verified: Link,
+    verified: BlockRef,
     /// The first height that the walk has not passed.
     next: u64,
     /// The header of the block before `next`, unless the walk has skipped that block.
@@ -47,7 +47,7 @@ impl<'a> Walk<'a> {
         blocks: &mut Blocks<'_>,
         mut timely: Vec<Timely>,
         genesis: &Genesis,
-        verified: Link,
+        verified: BlockRef,
         policy: &'a Policy,
     ) -> Result<Self, ObjectsError> {
         let mut walk = Self {

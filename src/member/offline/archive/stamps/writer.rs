@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use consortium_blocks::{Genesis, Link};
+use consortium_blocks::{BlockRef, Genesis};
 use consortium_committee::Height;
 use consortium_datadir::{Config, read_genesis};
 use consortium_storage::Objects;
@@ -42,7 +42,7 @@ pub struct Stamper {
     authority: Authority,
     is_continuous: bool,
     /// The member's newest certified block.
-    tip: Link,
+    tip: BlockRef,
     pub(super) extents_max: usize,
 }
 
@@ -97,7 +97,7 @@ impl Stamper {
         let writer = format!("{name:_<1.WRITER_BYTES_MAX$}");
 
         Ok(Self {
-            tip: Link {
+            tip: BlockRef {
                 height: Height(0),
                 digest: genesis.header().digest(),
             },
@@ -261,7 +261,7 @@ impl Stamper {
                 if height == expected.height && block.header != expected.digest {
                     return Err(StampError::Differs { height });
                 }
-                expected = Link {
+                expected = BlockRef {
                     height: height.minus(1),
                     digest: block.previous,
                 };

@@ -2,7 +2,7 @@
 
 use consortium_blocks::evidence::{Evidence, EvidenceError};
 use consortium_blocks::testing::{consensus, identity, proposal};
-use consortium_blocks::{Body, Link, Proposal};
+use consortium_blocks::{BlockRef, Body, Proposal};
 use consortium_committee::{Opening, Regency, Voter};
 
 use super::*;
@@ -83,7 +83,7 @@ fn a_forged_view_cannot_give_its_own_key_or_guilt_to_a_correct_member() {
     let opening = Opening { height, digest };
     let view = step.body.view(builder.view.chain(), opening);
     builder.view = view.expect("four seats");
-    builder.opened = Link { height, digest };
+    builder.opened = BlockRef { height, digest };
     builder.keys = keys;
     builder.steps.push(step);
 

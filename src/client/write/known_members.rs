@@ -1,7 +1,7 @@
 //! A client's list of members, together with what it has learned about each of them.
 //!
-//! Members are known by their position in the list, so an operation must use one [`Link`] from
-//! start to end. When the membership changes, later operations get a new one.
+//! Members are known by their position in the list, so an operation must use one [`KnownMembers`]
+//! from start to end. When the membership changes, later operations get a new one.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::read::prover::Prover;
 use crate::{Shared, Transport, TrustRoot, lock};
 
 /// The current members of a client.
-pub struct Link {
+pub struct KnownMembers {
     /// Reaches the members.
     pub transport: Arc<dyn Transport>,
     /// Requests their proofs.
@@ -24,7 +24,7 @@ pub struct Link {
     pub hedge: Hedge,
 }
 
-impl Link {
+impl KnownMembers {
     /// The key of the `client` selects the first member to submit to, which spreads the load.
     pub(crate) fn new(
         transport: Arc<dyn Transport>,
@@ -49,12 +49,12 @@ impl Link {
 }
 
 impl Shared {
-    /// Returns the link to the current members.
-    pub fn link(&self) -> Arc<Link> {
-        let mut link = lock(&self.link);
-        if let Some(transport) = link.transport.successor() {
-            *link = Link::new(transport, &self.rules, &self.secret.public());
+    /// Returns the current members.
+    pub fn known_members(&self) -> Arc<KnownMembers> {
+        let mut members = lock(&self.known_members);
+        if let Some(transport) = members.transport.successor() {
+            *members = KnownMembers::new(transport, &self.rules, &self.secret.public());
         }
-        Arc::clone(&link)
+        Arc::clone(&members)
     }
 }

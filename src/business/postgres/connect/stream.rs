@@ -1,7 +1,7 @@
 //! Opens an unauthenticated connection to a database, with TLS if the address requests it.
 //!
-//! SQL sessions and replication connections both get their [`Link`] here, so they trust the same
-//! servers. See "SSL Session Encryption" in the PostgreSQL manual.
+//! SQL sessions and replication connections both get their [`ServerStream`] here, so they trust the
+//! same servers. See "SSL Session Encryption" in the PostgreSQL manual.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -29,15 +29,15 @@ pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 /// A byte stream to one server.
-pub(crate) struct Link {
+pub(crate) struct ServerStream {
     socket: Box<dyn Socket>,
     /// The `tls-server-end-point` data for SCRAM channel binding, or `None` without TLS.
     pub(crate) end_point: Option<Vec<u8>>,
-    /// The number of completed reads and writes, which shows whether the link makes progress.
+    /// The number of completed reads and writes, which shows whether the stream makes progress.
     pub(super) transfers: Arc<AtomicU64>,
 }
 
-impl Link {
+impl ServerStream {
     pub(crate) async fn open(address: &Address) -> Result<Self, Halt> {
         if let Some(path) = address.socket() {
             let socket = UnixStream::connect(&path).await;
@@ -54,7 +54,7 @@ impl Link {
         socket.write_all(&request).await?;
         let refused = match socket.read_u8().await? {
             b'S' => match Self::secure(socket, address).await? {
-                Ok(link) => return Ok(link),
+                Ok(stream) => return Ok(stream),
                 Err(why) => why,
             },
             b'N' if address.tls == Tls::Prefer => return Ok(Self::plain(socket)),
@@ -149,28 +149,28 @@ fn no_server(place: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Halt {
     }
 }
 
-/// A TLS connector for `tokio-postgres` that returns the link unchanged, because we have already
+/// A TLS connector for `tokio-postgres` that returns the stream unchanged, because we have already
 /// negotiated TLS.
 pub(super) struct Opened;
 
-impl TlsConnect<Link> for Opened {
-    type Stream = Link;
+impl TlsConnect<ServerStream> for Opened {
+    type Stream = ServerStream;
     type Error = io::Error;
-    type Future = std::future::Ready<io::Result<Link>>;
+    type Future = std::future::Ready<io::Result<ServerStream>>;
 
-    fn connect(self, link: Link) -> Self::Future {
-        std::future::ready(Ok(link))
+    fn connect(self, stream: ServerStream) -> Self::Future {
+        std::future::ready(Ok(stream))
     }
 }
 
-impl TlsStream for Link {
+impl TlsStream for ServerStream {
     fn channel_binding(&self) -> ChannelBinding {
         let end_point = self.end_point.clone();
         end_point.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 
-impl AsyncRead for Link {
+impl AsyncRead for ServerStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -181,7 +181,7 @@ impl AsyncRead for Link {
     }
 }
 
-impl AsyncWrite for Link {
+impl AsyncWrite for ServerStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
