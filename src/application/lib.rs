@@ -365,7 +365,7 @@ pub trait Application: Send + Sync {
     }
 
     /// Returns whether the valid `operation` only declines something, or takes back its signer's
-    /// earlier consent. A partner [without a sponsor](Signers::lacks_sponsor) may still sign such
+    /// earlier approval. A partner [without a sponsor](Signers::lacks_sponsor) may still sign such
     /// an operation, because a sponsor could otherwise hold it to an offer by suspending it. The
     /// answer decides a certified result, like that of [`Application::reach`].
     fn is_withdrawal(&self, operation: &[u8]) -> bool {

@@ -19,9 +19,8 @@
 //!    view are erased. The highest of these blocks is the *anchor*. Without a quorum, the walk
 //!    resumes.
 //! 4. *Checkpoint.* The anchor's header refers to the latest checkpoint block by digest, so any
-//! peer
-//!    can supply it. If there is none, or the local ledger already reaches its snapshot, replaying
-//!    blocks is enough ([`Event::Replay`]).
+//!    peer can supply it. If there is none, or the local ledger already reaches its snapshot,
+//!    replaying blocks is enough ([`Event::Replay`]).
 //! 5. *Gather.* The snapshot is downloaded from all peers in parallel and verified segment by
 //!    segment ([`Event::Assembled`]). If the peers prune it in the meantime, the newcomer returns
 //!    to step 2 and reuses the segments that it has.

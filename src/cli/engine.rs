@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use consortium_application::{Registry, kv};
 use consortium_committee::MemberId;
-use consortium_membership::register::Consent;
+use consortium_membership::register::NameRequest;
 use consortium_procedures::handover::{Handover, NoHandover};
 use consortium_procedures::home::Home;
 
@@ -134,7 +134,7 @@ impl Governance for Engine {
 
 impl Keys for Engine {
     type ClientCommand = Infallible;
-    type Line = Consent;
+    type Line = NameRequest;
     type Event = !;
     type HandedOver = ();
     type Error = !;
@@ -160,7 +160,10 @@ impl Keys for Engine {
         ))
     }
 
-    fn handover(_: &Home, _: Option<Consent>) -> impl Handover<Event = !, Outcome = (), Error = !> {
+    fn handover(
+        _: &Home,
+        _: Option<NameRequest>,
+    ) -> impl Handover<Event = !, Outcome = (), Error = !> {
         NoHandover
     }
 

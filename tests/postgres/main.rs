@@ -12,11 +12,11 @@ use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 use tables::{ALL_ROWS, MEMBERS, Rig};
 
+mod allowlist;
 mod applying;
 mod audiences;
 mod coexisting;
 mod connecting;
-mod consent;
 mod credentials;
 mod delivering;
 mod destination;

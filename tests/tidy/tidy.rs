@@ -162,7 +162,7 @@ const SIGNERS: &[(&str, &str)] = &[
     ),
     (
         "src/membership/register/act.rs",
-        "a client's consent to its name",
+        "a client's request for its name",
     ),
     (
         "src/membership/register/upgrade.rs",

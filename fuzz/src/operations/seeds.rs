@@ -12,7 +12,7 @@ use consortium::blocks::codec;
 use consortium::blocks::evidence::Evidence;
 use consortium::committee::{Height, Regency, Voter};
 use consortium::crypto::{Digest, Domain};
-use consortium::membership::register::{self, Act, Consent, Motion, Request};
+use consortium::membership::register::{self, Act, Motion, NameRequest, Request};
 use consortium_rules::RuleSet;
 use serde_json::{Value, json};
 
@@ -358,10 +358,10 @@ fn tables() -> Vec<u8> {
 }
 
 fn clients() -> Vec<u8> {
-    let consent = Consent::make(&genesis(0).chain(), "a", "c", &KEYS[CLIENT].identity);
+    let name_request = NameRequest::make(&genesis(0).chain(), "a", "c", &KEYS[CLIENT].identity);
     let limit = vec!["a/".to_owned(), "b/".to_owned()].try_into().ok();
     Seed::new(0)
-        .by(0, &Act::ListClient("c".into(), consent).to_bytes())
+        .by(0, &Act::ListClient("c".into(), name_request).to_bytes())
         .records(CLIENT, Operation::CreateSpace("a/c/".into(), rules()))
         .by(0, &Act::LimitClient("c".into(), limit).to_bytes())
         .by(0, &Act::StrikeClient("c".into()).to_bytes())

@@ -5,7 +5,7 @@
 //! limit on what the key writes stays as it is.
 
 use consortium_business_procedures::clients::{self, Member};
-use consortium_business_procedures::consent::{AnnounceError, ClientConsent};
+use consortium_business_procedures::name_request::{AnnounceError, ClientNameRequest};
 use consortium_business_procedures::{Ledger, scopes};
 use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_membership::register::Act;
@@ -22,7 +22,7 @@ pub enum Error {
     /// The key cannot get access to the members' APIs.
     #[error(transparent)]
     Scopes(#[from] scopes::Error),
-    /// The reading key in the consent cannot be announced.
+    /// The reading key in the name request cannot be announced.
     #[error("the desk's reading key is not announced, because {0}")]
     Announcement(#[from] AnnounceError),
     /// The rulebook cannot be read.
@@ -42,28 +42,32 @@ pub enum Error {
 ///
 /// # Panics
 ///
-/// Panics if the name has no key, and `consent` is missing.
+/// Panics if the name has no key, and `name_request` is missing.
 pub async fn run(
     ledger: &Ledger,
     member: &Member,
     keyring: &Keyring,
     name: &str,
-    consent: Option<&ClientConsent>,
+    name_request: Option<&ClientNameRequest>,
 ) -> Result<Vec<String>, Error> {
     let named = member.key_of(name);
-    if let Some(line) = consent
-        && named != Some(line.consent.key)
+    if let Some(line) = name_request
+        && named != Some(line.name_request.key)
     {
         member
-            .submit(ledger, &Act::ListClient(name.into(), line.consent), name)
+            .submit(
+                ledger,
+                &Act::ListClient(name.into(), line.name_request),
+                name,
+            )
             .await?;
     }
 
-    let key = consent.map(|line| line.consent.key).or(named);
-    let key = key.expect("a new name needs a consent");
+    let key = name_request.map(|line| line.name_request.key).or(named);
+    let key = key.expect("a new name needs a name request");
     let all = "read,submit".parse().expect("these scopes should be valid");
     scopes::grant(ledger, &member.identity, key, Some(all)).await?;
-    if let Some(line) = consent {
+    if let Some(line) = name_request {
         line.announce_reading_key(ledger).await?;
     }
 

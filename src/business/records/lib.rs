@@ -94,7 +94,7 @@ pub use self::encoding::rulebook::{
     OpenRulebook, RULEBOOK, RULEBOOK_PARTIES, RULEBOOK_PROPOSALS, ReaderSecrets, RulebookAnswer,
     RulebookParties, RulebookProposal,
 };
-pub use self::encoding::rulebook_consent::{MissingApprovals, RulebookConsent, SpaceTransition};
+pub use self::encoding::rulebook_approvals::{MissingApprovals, NeededApprovals, SpaceTransition};
 pub use self::encoding::size_class::with_size_class;
 pub use self::encoding::space::{
     Keep, Mode, PRIVATE_FIELDS_MARK, Rules, Space, WRITERS_MAX, Who, WhoError,

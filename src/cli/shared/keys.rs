@@ -5,11 +5,11 @@ use std::fmt::Display;
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use consortium_membership::register::Consent;
+use consortium_membership::register::NameRequest;
 use consortium_procedures::clients::Member;
-use consortium_procedures::consent;
 use consortium_procedures::handover::Handover;
 use consortium_procedures::home::Home;
+use consortium_procedures::name_request;
 use consortium_procedures::restore::clients::Outcome;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -24,7 +24,7 @@ pub trait Keys {
     /// Further subcommands of `client`.
     type ClientCommand: clap::Subcommand;
     /// The line that `client consent` prints.
-    type Line: ConsentLine;
+    type Line: NameRequestLine;
     /// An event that a handover reports while it runs.
     type Event;
     /// The result of a handover.
@@ -44,7 +44,8 @@ pub trait Keys {
         Ok(())
     }
 
-    /// Returns the steps that pass a key's data on. `line` is the consent of a client's new key.
+    /// Returns the steps that pass a key's data on. `line` is the name request of a client's new
+    /// key.
     fn handover(
         home: &Home,
         line: Option<Self::Line>,
@@ -100,26 +101,27 @@ pub struct Aftermath {
     pub fields: Map<String, Value>,
 }
 
-/// A key's consent to its name, to which an application may add a part of its own.
-pub trait ConsentLine: Sized {
-    /// Returns the line for the `consent` of `secret`, on the ledger `chain` at about `height`.
+/// A key's request for its name, to which an application may add a part of its own.
+pub trait NameRequestLine: Sized {
+    /// Returns the line for the `name_request` of `secret`, on the ledger `chain` at about
+    /// `height`.
     fn new(
-        consent: Consent,
+        name_request: NameRequest,
         secret: &SecretKey,
         chain: &Digest,
         genesis: Option<&Genesis>,
         height: Height,
     ) -> Self;
 
-    /// Parses a line that has `consent`, or returns what is wrong with the rest of it.
-    fn parse(consent: Consent, text: &str) -> Result<Self, String>;
+    /// Parses a line that has `name_request`, or returns what is wrong with the rest of it.
+    fn parse(name_request: NameRequest, text: &str) -> Result<Self, String>;
 
-    /// Returns the consent alone.
-    fn consent(&self) -> Consent;
+    /// Returns the name request alone.
+    fn name_request(&self) -> NameRequest;
 
     /// Returns the line as it is printed.
     fn text(&self) -> String {
-        consent::line(&self.consent())
+        name_request::line(&self.name_request())
     }
 
     /// Returns a note for the key's holder about the application's part.
@@ -140,16 +142,16 @@ pub trait ConsentLine: Sized {
     }
 }
 
-impl ConsentLine for Consent {
-    fn new(consent: Self, _: &SecretKey, _: &Digest, _: Option<&Genesis>, _: Height) -> Self {
-        consent
+impl NameRequestLine for NameRequest {
+    fn new(name_request: Self, _: &SecretKey, _: &Digest, _: Option<&Genesis>, _: Height) -> Self {
+        name_request
     }
 
-    fn parse(consent: Self, _: &str) -> Result<Self, String> {
-        Ok(consent)
+    fn parse(name_request: Self, _: &str) -> Result<Self, String> {
+        Ok(name_request)
     }
 
-    fn consent(&self) -> Self {
+    fn name_request(&self) -> Self {
         *self
     }
 }

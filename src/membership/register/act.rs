@@ -38,7 +38,7 @@ pub const MOVED_BYTES_MAX: usize = 16 << 10;
 pub enum Act {
     /// Registers a client's key under the given name. The client belongs to the member that signs
     /// this operation.
-    ListClient(String, Consent),
+    ListClient(String, NameRequest),
     /// Revokes the signer's client with the given name.
     StrikeClient(String),
     /// Proposes a vote on this application operation, and casts the signer's vote in favour. If the
@@ -63,18 +63,18 @@ pub enum Act {
     Partner(PartnerAct),
 }
 
-/// A client's signed consent to being registered. It is valid only for one client name, one
+/// A client's signed request for a name. It is valid only for one client name, one
 /// registering member and one chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Consent {
+pub struct NameRequest {
     /// The client's public key.
     pub key: PublicKey,
-    /// The client's signature over [`Consent::statement`].
+    /// The client's signature over [`NameRequest::statement`].
     pub signature: Signature,
 }
 
-impl Consent {
-    /// Returns the bytes that a client signs to give its consent. The consent allows `member` to
+impl NameRequest {
+    /// Returns the bytes that a client signs to request a name. The request allows `member` to
     /// register the client under `name`.
     pub fn statement(chain: &Digest, member: &str, name: &str) -> SignBytes {
         SignBytes::of_client(chain)
@@ -82,7 +82,7 @@ impl Consent {
             .bytes(name.as_bytes())
     }
 
-    /// Creates a client's consent, signed with the client's key `secret`. The consent allows
+    /// Creates a client's name request, signed with the client's key `secret`. It allows
     /// `member` to register the client under `name`.
     pub fn make(chain: &Digest, member: &str, name: &str, secret: &SecretKey) -> Self {
         Self {
@@ -139,7 +139,7 @@ impl Act {
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Writer(vec![OWN]);
         match self {
-            Act::ListClient(name, Consent { key, signature }) => {
+            Act::ListClient(name, NameRequest { key, signature }) => {
                 out.u8(19).bytes(name.as_bytes());
                 out.digest(&key.0).raw(&signature.0)
             }
@@ -174,7 +174,7 @@ impl Act {
                 let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
                 let key = read_public(reader)?;
                 let signature = Signature(reader.array()?);
-                Self::ListClient(name, Consent { key, signature })
+                Self::ListClient(name, NameRequest { key, signature })
             }
             [OWN, 20] => Self::StrikeClient(read_text(reader, NAME_BYTES_MAX, is_signer_name)?),
             [OWN, 21] => {
@@ -212,8 +212,8 @@ pub enum ClientRefusal {
     /// The member has no client with this name.
     #[error("the member has no client with this name")]
     NoClient = 282,
-    /// The client key's signature of consent is invalid. That signature is required so that a
-    /// member cannot claim someone else's key.
+    /// The signature of the name request is invalid. That signature is required so
+    /// that a member cannot claim someone else's key.
     #[error("the key did not consent to this client name for this member and chain")]
     NoConsent = 283,
 }

@@ -29,9 +29,9 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
     // Older clients reject fields that they do not know, so a new operation must add none.
     let mut shown = json!({ "ledger": act.name(), "bytes": bytes });
     match act {
-        Act::ListClient(name, consent) => {
+        Act::ListClient(name, name_request) => {
             shown["name"] = name.into();
-            shown["client"] = consent.key.to_string().into();
+            shown["client"] = name_request.key.to_string().into();
         }
         Act::StrikeClient(name) => shown["name"] = name.into(),
         Act::LimitClient(..) | Act::Partner(_) => {}

@@ -10,7 +10,7 @@
 //! - Each transaction sees the members as of the start of the block, and the clients and votes as
 //!   the previous transaction left them. Enforced by `Draft`.
 //! - A rejected operation changes nothing. Tested by
-//!   `nobody_lists_a_key_that_did_not_consent_or_is_somebody_else`.
+//!   `nobody_lists_a_key_that_did_not_request_its_name_or_is_somebody_else`.
 //! - The register is not modified until [`Register::install`]. Enforced by `Draft`.
 
 use std::cell::OnceCell;
@@ -22,7 +22,7 @@ use consortium_blocks::{Feature, Outcome, Signer};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 
-use super::act::{Act, ClientRefusal, Consent};
+use super::act::{Act, ClientRefusal, NameRequest};
 use super::names::{
     ALL_FIRST_CLIENTS_MAX, ALL_FURTHER_CLIENTS_MAX, CLIENTS_PER_MEMBER_MAX, FIRST_CLIENTS_MAX,
     Holder, Moment,
@@ -240,7 +240,9 @@ impl<'a> Draft<'a> {
 
         match act {
             Act::Partner(act) => return self.act_on_partner(key, &act),
-            Act::ListClient(name, consent) => self.list(self.company(key)?, name, &consent)?,
+            Act::ListClient(name, name_request) => {
+                self.list(self.company(key)?, name, &name_request)?
+            }
             Act::StrikeClient(name) => {
                 let member = self.company(key)?;
                 let client = self.client(&member, &name).ok_or(ClientRefusal::NoClient)?;
@@ -347,9 +349,14 @@ impl<'a> Draft<'a> {
         retired.saturating_add(further.sum::<usize>() as u64) < ALL_FURTHER_CLIENTS_MAX as u64
     }
 
-    fn list(&mut self, member: Holder, name: String, consent: &Consent) -> Result<(), Refused> {
+    fn list(
+        &mut self,
+        member: Holder,
+        name: String,
+        name_request: &NameRequest,
+    ) -> Result<(), Refused> {
         let names = &self.roster().names;
-        let Consent { key, signature } = consent;
+        let NameRequest { key, signature } = name_request;
         match self.client(&member, &name) {
             Some(listed) if listed == *key => return Err(Refusal::NoChange.into()),
             Some(_) => return Err(ClientRefusal::NameTaken.into()),
@@ -368,7 +375,7 @@ impl<'a> Draft<'a> {
         self.register
             .check_retired_keys(marks, self.next.height, RETIRED_KEYS_MAX)?;
 
-        let statement = Consent::statement(&self.register.chain, &member.member, &name);
+        let statement = NameRequest::statement(&self.register.chain, &member.member, &name);
         if !self.verifier.is_valid(key, &statement, signature) {
             return Err(ClientRefusal::NoConsent.into());
         }

@@ -62,7 +62,7 @@ use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 
 pub use self::absence::{ACCUSERS_MAX, ACCUSERS_MIN, Absence};
-pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
+pub use self::act::{Act, ClientRefusal, MOVED_BYTES_MAX, NameRequest};
 pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, PartnerEvent, Say};
 pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,

@@ -70,8 +70,11 @@ pub fn operation(
     let vote = |words: String| format!("vote to {words}");
     if let Ok(act) = Act::from_bytes(bytes) {
         return Some(match act {
-            Act::ListClient(name, consent) => {
-                format!("register the key {} as the client {name:?}", consent.key)
+            Act::ListClient(name, name_request) => {
+                format!(
+                    "register the key {} as the client {name:?}",
+                    name_request.key
+                )
             }
             Act::StrikeClient(name) => format!("revoke the client {name:?}"),
             Act::LimitClient(name, Some(limit)) => format!("limit the client {name:?}: {limit}"),

@@ -64,8 +64,8 @@ impl Member {
         }
 
         // The transaction of an interrupted command may have executed just before ours.
-        let wanted = if let Act::ListClient(_, consent) = act {
-            Some(consent.key)
+        let wanted = if let Act::ListClient(_, name_request) = act {
+            Some(name_request.key)
         } else {
             None
         };

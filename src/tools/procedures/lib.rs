@@ -40,7 +40,6 @@
 pub mod address;
 pub mod client_rights;
 pub mod clients;
-pub mod consent;
 pub mod founders;
 pub mod handover;
 pub mod home;
@@ -48,6 +47,7 @@ pub mod identity;
 pub mod join;
 pub mod ledger;
 pub mod members;
+pub mod name_request;
 pub mod partners;
 pub mod pending;
 pub mod procedure;

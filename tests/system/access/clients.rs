@@ -1,4 +1,4 @@
-//! Naming a client: its reading key arrives with its consent, and two options set its rights.
+//! Naming a client: its reading key arrives with its name request, and two options set its rights.
 
 use super::keys::{found, start_all, url};
 use super::*;
@@ -19,7 +19,7 @@ fn as_client(place: &Place, name: &str, line: &str) -> std::process::Output {
 }
 
 #[test]
-fn a_client_becomes_a_reader_without_a_command_after_its_consent() {
+fn a_client_becomes_a_reader_without_a_command_after_its_name_request() {
     let place = &found("alice");
     let _members = start_all(place, "alice");
     let add_reader = |name: &str| format!("space change {DEALS} --add-readers alice/{name}");
@@ -48,7 +48,7 @@ fn a_client_becomes_a_reader_without_a_command_after_its_consent() {
     let short = consent(place, "old", "")[..64 + 1 + 128].to_owned();
     let early = consent(place, "early", " --height 9000000");
     for (name, line, cause) in [
-        ("old", short, "the consent does not carry it"),
+        ("old", short, "the name request does not carry it"),
         ("early", early, "client consent alice/early --height"),
     ] {
         let said = add(name, &line);

@@ -67,11 +67,11 @@ impl<'a> Scene<'a> {
         let known = fetch(&self.members[0], "/v1/signers");
         let mut known = known["signers"].as_array().expect("a list").iter();
         if !known.any(|signer| signer["name"] == name) {
-            // This consent has no reading key, so that the client under test must announce it.
+            // This name request has no reading key, so that the client under test must announce it.
             let printed = self
                 .place
                 .json(&["client", "consent", &name, "--dir", "ledger"]);
-            let consent = printed["consent"].as_str().expect("a consent");
+            let consent = printed["consent"].as_str().expect("a name request");
             self.run(&format!(
                 "client add {} {consent} --as {member}",
                 self.signer

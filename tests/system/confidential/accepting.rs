@@ -117,11 +117,15 @@ fn a_replacement_takes_one_command_at_each_company() {
         );
     }
 
-    a_key_on_its_own_machine_only_gives_its_consent(&machine("laptop", "carol"), &carol, &alice);
+    a_key_on_its_own_machine_only_gives_its_name_request(
+        &machine("laptop", "carol"),
+        &carol,
+        &alice,
+    );
     a_reader_that_the_old_key_has_added_is_not_accepted(&bob, &alice);
 }
 
-fn a_key_on_its_own_machine_only_gives_its_consent(
+fn a_key_on_its_own_machine_only_gives_its_name_request(
     laptop: &Machine<'_>,
     carol: &Machine<'_>,
     alice: &Machine<'_>,

@@ -191,7 +191,7 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
     shell.says(
         "client restore rules.toml --dir alice",
         1,
-        "no_consent: not the consent",
+        "no_consent: not the name request",
     );
     let named = shell.json("client restore shop.consent --may shop=read --dir alice");
     assert_eq!(named, json!({ "restored": ["alice/shop"], "waiting": [] }));

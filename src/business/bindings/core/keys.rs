@@ -5,7 +5,7 @@ use std::path::Path;
 use consortium_client::crypto::{Digest, SecretKey};
 use consortium_client::{Bytes, ClientError, Keystore};
 use consortium_engine_client::unstable::read_any_key;
-use consortium_membership::register::Consent;
+use consortium_membership::register::NameRequest;
 
 use crate::arguments::Arguments;
 use crate::error::Error;
@@ -37,15 +37,15 @@ pub(crate) fn public_key(arguments: Value) -> Result<Value, Error> {
 }
 
 pub(crate) fn consent(arguments: Value) -> Result<Value, Error> {
-    let consent = Arguments::parse(arguments, |given| {
+    let name_request = Arguments::parse(arguments, |given| {
         let key: SecretKey = given.required("seed")?;
         let chain: Digest = given.required("chain")?;
         let member: String = given.required("member")?;
         let name: String = given.required("name")?;
-        Ok(Consent::make(&chain, &member, &name, &key))
+        Ok(NameRequest::make(&chain, &member, &name, &key))
     })?;
-    let signature = hex::encode(consent.signature.0);
-    Ok(format!("{}:{signature}", consent.key).into())
+    let signature = hex::encode(name_request.signature.0);
+    Ok(format!("{}:{signature}", name_request.key).into())
 }
 
 fn describe(key: &SecretKey) -> Value {

@@ -20,7 +20,7 @@
 // | `error` | The kinds and codes of errors |
 // | `arguments` | Reading the arguments of a call |
 // | `results` | Entries, agreements, changes and events as values |
-// | `keys` | Key files and consents |
+// | `keys` | Key files and name requests |
 // | `client` | The settings and the connection of a client |
 // | `streams` | Listings, followers, feeds and events |
 // | `reads` | The calls that read |

@@ -1,7 +1,7 @@
 //! Shows the plans of rulebooks, for `rulebook` and `member pending`, and explains errors.
 
 use consortium_business_procedures::rulebook::{
-    Error, Plan, Section, Sentence, Topic, consent_in_words,
+    Error, Plan, Section, Sentence, Topic, needed_in_words,
 };
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
@@ -23,9 +23,9 @@ pub(crate) fn plan_json(plan: &Plan) -> Value {
         "changes_spaces": plan.changes_spaces(),
         "changes_private_rules": !plan.with_new_private_rules.is_empty(),
         "sections": plan.sections,
-        "required": plan.consent.required,
-        "affected": plan.consent.affected,
-        "needs_vote": plan.consent.needs_vote,
+        "required": plan.needed.required,
+        "affected": plan.needed.affected,
+        "needs_vote": plan.needed.needs_vote,
     })
 }
 
@@ -50,8 +50,8 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
         parts.push("No change to any space. Only the text would be recorded.".to_owned());
     }
 
-    let consent = consent_in_words(&plan.consent, &plan.voters);
-    parts.push(terminal::line(&consent));
+    let needed = needed_in_words(&plan.needed, &plan.voters);
+    parts.push(terminal::line(&needed));
     parts.join("\n\n")
 }
 

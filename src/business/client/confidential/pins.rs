@@ -77,7 +77,7 @@ impl KnownKey {
     }
 }
 
-/// The remembered spaces that one space may have replaced without the user's consent.
+/// The remembered spaces that one space may have replaced without the user's confirmation.
 #[derive(Clone, Debug)]
 pub(super) struct Predecessors {
     prefix: Bytes,

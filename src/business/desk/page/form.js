@@ -12,7 +12,7 @@ import { companyName, isSame, labelOf, recordAddress, valueIn } from "./cells.js
 import { action, bullets, choice, Dialog, toast, warning } from "./controls.js";
 import { Draft, termOf } from "./draft.js";
 import { explanationOf } from "./problems.js";
-import { approvalNote, lacksOnlyConsent, showReview } from "./review.js";
+import { approvalNote, lacksOnlyAcceptance, showReview } from "./review.js";
 import { onChange, readSession, session, spaceNamed } from "./session.js";
 import { withStoredFiles } from "./uploads.js";
 import { inTurns, Latest, TYPING_MS } from "./waiting.js";
@@ -384,7 +384,7 @@ class Form {
     }
 
     const { problem, planned } = await tryDrafts([...this.#drafts]);
-    if (problem && !lacksOnlyConsent(problem)) {
+    if (problem && !lacksOnlyAcceptance(problem)) {
       this.#showProblem(problem, planned)?.input.control.focus();
       return;
     }

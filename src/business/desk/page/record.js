@@ -17,7 +17,7 @@ import { mayChange, openCorrection, openForm } from "./form.js";
 import { redraw, topBar, whyReadOnly } from "./layout.js";
 import { inLabels } from "./problems.js";
 import { isOutOfDate } from "./query.js";
-import { lacksOnlyConsent, showReview } from "./review.js";
+import { lacksOnlyAcceptance, showReview } from "./review.js";
 import { onChange, spaceNamed } from "./session.js";
 
 /** @import { Related } from "./account.js" */
@@ -173,13 +173,13 @@ async function mayDelete(/** @type {Space} */ space, /** @type {Row} */ row) {
   // If there is no answer, the button stays and reports what is wrong.
   const trial = await tryDeletion(space, row, AbortSignal.timeout(TRIAL_MS)).catch(() => null);
   const problem = trial?.problem;
-  return !problem || problem.code === "changed" || lacksOnlyConsent(problem);
+  return !problem || problem.code === "changed" || lacksOnlyAcceptance(problem);
 }
 
 /** @param {Space} space @param {Row} row @param {() => void} onDone */
 async function reviewDeletion(space, row, onDone) {
   const { change, problem } = await tryDeletion(space, row);
-  if (problem && !lacksOnlyConsent(problem)) throw new Error(problem.message);
+  if (problem && !lacksOnlyAcceptance(problem)) throw new Error(problem.message);
 
   const terms = [termOf(change, [row], row.key)];
   showReview(new Dialog("panel"), {

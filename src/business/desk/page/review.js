@@ -20,7 +20,7 @@ import { shownTerms } from "./terms.js";
  * @property {Change[]} changes
  * @property {{path: string, body: object}} [call] The action that makes the changes, if any.
  * @property {Term[]} terms The same changes, for people.
- * @property {Lack} [problem] Whose consent the changes need, according to their trial.
+ * @property {Lack} [problem] Whose acceptance the changes need, according to their trial.
  * @property {(refusal?: Problem) => void} [onBack] Returns to the form.
  * @property {() => void} onDone Called after a write, but not after a proposal.
  */
@@ -174,5 +174,5 @@ export function showReview(dialog, review) {
 }
 
 /** Returns whether partners or a colleague can overcome `problem`. @param {Lack} problem */
-export const lacksOnlyConsent = ({ code, partners }) =>
+export const lacksOnlyAcceptance = ({ code, partners }) =>
   code === "needs_approval" || Boolean(partners?.length);

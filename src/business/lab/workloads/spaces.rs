@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consortium_application::kv;
 use consortium_blocks::Genesis;
 use consortium_crypto::{Digest, SecretKey};
-use consortium_membership::register::{self, Act, Consent};
+use consortium_membership::register::{self, Act, NameRequest};
 use consortium_records::{Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who};
 use consortium_sim::Rng;
 
@@ -119,8 +119,9 @@ impl Spaces {
             }
             3..=5 => {
                 let client = &self.clients[rng.index(self.clients.len())];
-                let consent = Consent::make(&self.chain, &self.members[founder], name, client);
-                Act::ListClient(name.into(), consent).to_bytes()
+                let name_request =
+                    NameRequest::make(&self.chain, &self.members[founder], name, client);
+                Act::ListClient(name.into(), name_request).to_bytes()
             }
             6 => Act::StrikeClient(name.into()).to_bytes(),
             7 => register::Operation::Reject(

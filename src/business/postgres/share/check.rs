@@ -26,7 +26,7 @@ use super::super::compare::State;
 use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
 use super::super::lag::LOOK_EVERY;
-use super::consent::{self, Consent};
+use super::allowlist::{self, Allowlist};
 use super::entry::{Entries, Entry, assign_names, live};
 use super::restriction::Restriction;
 use super::rows::{Digest, Shape, digest};
@@ -134,7 +134,7 @@ pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<V
         names,
     } = &definitions;
 
-    for problem in consent::problems(plan, selection.holds()) {
+    for problem in allowlist::problems(plan, selection.holds()) {
         plan.report.note(&plain(&problem));
     }
 
@@ -194,10 +194,10 @@ impl Definitions {
         let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
         let choice = choose(plan, &entries);
         let bindings = source.bindings().await?;
-        let consent = Consent::at_start(plan, &entries, &source.identity, entries.is_empty());
-        let consent = RefCell::new(consent);
+        let allowlist = Allowlist::at_start(plan, &entries, &source.identity, entries.is_empty());
+        let allowlist = RefCell::new(allowlist);
         let earlier = Earlier::Proposed(&bindings);
-        let selection = Selection::read(source, &choice, earlier, &consent).await?;
+        let selection = Selection::read(source, &choice, earlier, &allowlist).await?;
         let names = assign_names(&selection.tables, &entries);
 
         Ok(Self {

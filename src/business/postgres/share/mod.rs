@@ -15,18 +15,19 @@
 //! copy of a table, the repair after a migration and the background check are all the same
 //! comparison (see `tally`).
 //!
-//! `consent` holds back the tables and columns that appear later, until the operator confirms them.
+//! `allowlist` holds back the tables and columns that appear later, until the operator confirms
+//! them.
 //!
 //! With `--for`, the tables go to an *audience*. `restriction` and `screen` then select its rows
 //! and columns, and `audience` encrypts them. Each audience has its own process, slot and position.
 
+mod allowlist;
 mod arrivals;
 mod audience;
 mod catalog;
 mod changes;
 mod check;
 mod comparisons;
-mod consent;
 mod entry;
 mod filter;
 mod follow;
@@ -149,7 +150,7 @@ struct Exchange {
     /// Whether the slot serves an unfinished copy, which can start again without it.
     is_slot_disposable: Cell<bool>,
     arrivals: arrivals::Arrivals,
-    consent: RefCell<consent::Consent>,
+    allowlist: RefCell<allowlist::Allowlist>,
     backlog: Cell<Backlog>,
     /// Every change below this WAL position is durable on the ledger.
     shared_lsn: Cell<u64>,

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use super::super::halt::plain;
 use super::super::{Halt, Sharing};
+use super::allowlist;
 use super::changes::Relation;
 use super::comparisons::Purpose;
-use super::consent;
 use super::entry::{Entry, assign_names, live};
 use super::follow::Follower;
 use super::table::Table;
@@ -77,7 +77,7 @@ impl Follower<'_> {
             self.comparisons.cancel(&name);
         }
 
-        let mut problems = consent::problems(self.plan, selection.holds());
+        let mut problems = allowlist::problems(self.plan, selection.holds());
         let mut due = Vec::new();
         for (name, table) in tables().filter(|(_, table)| !table.is_held()) {
             let target = table.target();

@@ -19,8 +19,8 @@ use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::Choice;
+use super::allowlist::{Allowlist, Candidate, Hold};
 use super::catalog::{Attribute, Definition};
-use super::consent::{Candidate, Consent, Hold};
 use super::entry::Origin;
 use super::naming::can_name;
 use super::restriction::{Arguments, Binding, Bindings, flaw};
@@ -122,13 +122,13 @@ impl Selection {
         source: &SourceSession,
         choice: &Choice,
         earlier: Earlier<'_>,
-        consent: &RefCell<Consent>,
+        allowlist: &RefCell<Allowlist>,
     ) -> Result<Self, Halt> {
         for _ in 0..LOOKUPS_MAX {
             let mut selection = Self::default();
             if let Some(found) = selection.find(source, choice).await? {
                 selection
-                    .add_tables(source, choice, found, earlier, consent)
+                    .add_tables(source, choice, found, earlier, allowlist)
                     .await?;
                 return Ok(selection);
             }
@@ -202,7 +202,7 @@ impl Selection {
         choice: &Choice,
         found: Found,
         earlier: Earlier<'_>,
-        consent: &RefCell<Consent>,
+        allowlist: &RefCell<Allowlist>,
     ) -> Result<(), Halt> {
         let Found { named, definitions } = found;
         let kinds = definitions
@@ -242,7 +242,7 @@ impl Selection {
 
             let binding = restriction.and(self.bindings.get(&definition.oid));
             let candidate = self.candidate(&definition, choice, binding, selectors.last().copied());
-            let holds = consent.borrow_mut().judge(&candidate);
+            let holds = allowlist.borrow_mut().judge(&candidate);
 
             let columns = published(&definition, self.column_list(definition.oid));
             let columns = columns.map(|column| SourceColumn::new(column, &types, self.money_scale));

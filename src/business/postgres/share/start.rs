@@ -12,8 +12,8 @@ use super::super::Halt;
 use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::super::replication::Replication;
+use super::allowlist::Allowlist;
 use super::audience::Inventory;
-use super::consent::Consent;
 use super::entry::{Entries, Entry};
 use super::follow::Follower;
 use super::outbox::Outbox;
@@ -209,7 +209,7 @@ async fn select(
 
     // A first run may have been interrupted before it had shared any table.
     let is_first_run = shared.is_empty() && (position.source.is_empty() || position.copying);
-    let proposed = RefCell::new(Consent::at_start(plan, shared, identity, is_first_run));
+    let proposed = RefCell::new(Allowlist::at_start(plan, shared, identity, is_first_run));
     let selection = if is_proposed {
         Selection::read(
             source,
@@ -219,7 +219,7 @@ async fn select(
         )
         .await?
     } else {
-        Selection::read(source, &plan.choice, Earlier::Stored, &exchange.consent).await?
+        Selection::read(source, &plan.choice, Earlier::Stored, &exchange.allowlist).await?
     };
 
     let mut unchanged = Vec::new();
@@ -255,7 +255,7 @@ async fn select(
     }
     if is_proposed {
         exchange
-            .consent
+            .allowlist
             .replace(proposed.into_inner().after_start());
     }
     if is_first {

@@ -12,8 +12,8 @@
 use consortium_tables::is_portable;
 
 use super::super::connect::quoted;
+use super::allowlist::Hold;
 use super::catalog::{Attribute, Definition, Index, Part, TypeDefinition, Types};
-use super::consent::Hold;
 use super::filter::Filter;
 use super::restriction::Binding;
 

@@ -45,7 +45,7 @@ pub(super) async fn watch(
     let mut previous: Option<Rc<Poll>> = None;
     let mut last: Option<Rc<Selection>> = None;
     let mut standbys = Standbys::default();
-    let consent = &exchange.consent;
+    let allowlist = &exchange.allowlist;
 
     loop {
         let names = [(&source.slot as _, Type::TEXT)];
@@ -70,10 +70,10 @@ pub(super) async fn watch(
         }
         let earlier = last.as_deref().map_or(Earlier::Stored, Earlier::Selection);
         let newest_oid = arrivals::newest_oid(source).await?;
-        let mut selection = Selection::read(source, &plan.choice, earlier, consent).await?;
+        let mut selection = Selection::read(source, &plan.choice, earlier, allowlist).await?;
         if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
             let earlier = Earlier::Selection(&selection);
-            selection = Selection::read(source, &plan.choice, earlier, consent).await?;
+            selection = Selection::read(source, &plan.choice, earlier, allowlist).await?;
         }
         exchange.arrivals.on_poll(&selection, newest_oid);
         let selection = Rc::new(selection);

@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use consortium_client::confidential::{Change, ConfidentialError};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use consortium_membership::register::{Act, Consent};
+use consortium_membership::register::{Act, NameRequest};
 use consortium_procedures::handover::{Handover, Successor};
 use consortium_records::unstable::successor_name;
 use consortium_records::{READERS_MAX, Who};
@@ -18,10 +18,10 @@ use consortium_records::{READERS_MAX, Who};
 use crate::accept::{Accept, Acceptance};
 use crate::agreements::{encrypted_for, withdraw_orphans};
 use crate::clients::{self, Member};
-use crate::consent::{AnnounceError, ClientConsent};
 use crate::field_spaces;
 use crate::home::{self, Home};
 use crate::ledger::{Ledger, RequestError};
+use crate::name_request::{AnnounceError, ClientNameRequest};
 use crate::procedure::Reporter;
 use crate::repair::{self, NewKey, judge};
 use crate::survey::{self, Owned, has_reading_key};
@@ -79,20 +79,23 @@ pub struct HandedOver {
 #[derive(Clone)]
 pub struct Spaces<'a> {
     home: &'a Home,
-    consent: Option<ClientConsent>,
+    name_request: Option<ClientNameRequest>,
 }
 
 impl<'a> Spaces<'a> {
     pub fn new(home: &'a Home) -> Self {
         Self {
             home,
-            consent: None,
+            name_request: None,
         }
     }
 
-    /// Also announces the reading key in the `consent` of a client's new key.
-    pub fn announcing(self, consent: Option<ClientConsent>) -> Self {
-        Self { consent, ..self }
+    /// Also announces the reading key in the `name_request` of a client's new key.
+    pub fn announcing(self, name_request: Option<ClientNameRequest>) -> Self {
+        Self {
+            name_request,
+            ..self
+        }
     }
 }
 
@@ -192,8 +195,8 @@ impl Handover for Spaces<'_> {
         };
 
         // The holder can still announce it, and the outcome says whether that is needed.
-        if let Some(consent) = &self.consent
-            && let Err(error) = consent.announce_reading_key(ledger).await
+        if let Some(name_request) = &self.name_request
+            && let Err(error) = name_request.announce_reading_key(ledger).await
             && !matches!(error, AnnounceError::NotCarried)
         {
             report(Event::NotAnnounced(error));
@@ -267,8 +270,8 @@ async fn share(
 
     let name = successor_name(&new.public());
     if member.key_of(&name) != Some(new.public()) {
-        let consent = Consent::make(&ledger.chain().await?, &member.name, &name, new);
-        let act = Act::ListClient(name.clone(), consent);
+        let name_request = NameRequest::make(&ledger.chain().await?, &member.name, &name, new);
+        let act = Act::ListClient(name.clone(), name_request);
         member.submit(ledger, &act, &name).await?;
     }
     home::keyring(home, ledger, new).await?.announce().await?;

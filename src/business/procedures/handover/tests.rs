@@ -30,15 +30,15 @@ const ALL: [Step; 11] = [
 async fn replace(
     company: &Company,
     name: &str,
-    given: Option<ClientConsent>,
+    given: Option<ClientNameRequest>,
 ) -> (Vec<Step>, PublicKey) {
     let fresh = async |_: &[Step]| {
         let member = company.member().await;
         let Company { ledger, home, .. } = company;
         let spaces = Spaces::new(home).announcing(given.clone());
-        let consent = given.as_ref().map(|given| given.consent);
+        let name_request = given.as_ref().map(|given| given.name_request);
         let procedure =
-            ReplaceClient::new(ledger, home, spaces, member, name, consent, &mut drop).await;
+            ReplaceClient::new(ledger, home, spaces, member, name, name_request, &mut drop).await;
         procedure.unwrap()
     };
     // After the last step, nothing is left to resume, and a run would start another replacement.
@@ -89,9 +89,10 @@ async fn an_interrupted_replacement_passes_everything_to_one_new_key() {
 
     // A key on another machine needs no command of its own.
     let chain = ledger.chain().await.unwrap();
-    let consent = Consent::make(&chain, &member.name, "till", &key(2));
+    let name_request = NameRequest::make(&chain, &member.name, "till", &key(2));
     let genesis = ledger.genesis.as_ref();
-    let line = ClientConsent::with_reading_key(consent, &key(2), &chain, genesis, Height(0));
+    let line =
+        ClientNameRequest::with_reading_key(name_request, &key(2), &chain, genesis, Height(0));
     replace(&company, "till", Some(line)).await;
     assert_works(&company.keyring(&key(2)).await, &read).await;
 }

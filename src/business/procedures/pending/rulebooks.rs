@@ -72,7 +72,7 @@ impl Proposed {
     fn waits_for(&self, member: &str, has_vote: bool) -> bool {
         let has_answered = self.approved.contains(member) || self.rejected.contains(member);
         let is_bound =
-            self.missing.members.contains(member) || self.open.consent.affected.contains(member);
+            self.missing.members.contains(member) || self.open.needed.affected.contains(member);
         !self.is_outdated && !has_answered && (is_bound || has_vote && self.missing.others > 0)
     }
 }

@@ -117,15 +117,15 @@ impl<'a> Approval<'a> {
             None => {
                 open.proposer == self.member
                     || proposed.approved.contains(&open.proposer)
-                    || self.plan.consent.required.contains(&open.proposer)
+                    || self.plan.needed.required.contains(&open.proposer)
             }
         };
 
         // A proposer replaces a proposal that needs a vote by now.
-        let has_enough_consent = open.consent.needs_vote || !self.plan.consent.needs_vote;
+        let is_vote_included = open.needed.needs_vote || !self.plan.needed.needs_vote;
         is_chosen
             && open.proposal == self.plan.proposal
-            && has_enough_consent
+            && is_vote_included
             && !proposed.is_outdated
     }
 

@@ -35,7 +35,7 @@ pub use self::export::{Exported, export};
 pub use self::governing::Governing;
 pub use self::plan::{Depth, Plan};
 pub use self::private_fields::possible_readers;
-pub use self::sentences::{Section, Sentence, Topic, consent_in_words, missing_in_words};
+pub use self::sentences::{Section, Sentence, Topic, missing_in_words, needed_in_words};
 pub use self::state::{Adopted, Proposed, Records};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;

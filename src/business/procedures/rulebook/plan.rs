@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_blocks::{Feature, LedgerRules};
 use consortium_records::{
-    Declarations, Entry, Keep, Query, Range, RulebookConsent, RulebookProposal, SpaceTerms,
+    Declarations, Entry, Keep, NeededApprovals, Query, Range, RulebookProposal, SpaceTerms,
     SpaceTransition, Who,
 };
 use consortium_rulebook::{Edition, Finding, Group, Report, Rulebook, Space, pinned, unpinned};
@@ -41,7 +41,7 @@ pub struct Plan {
     /// What happens to each declared space, in the order of the file, and then to the spaces for
     /// their documents.
     pub transitions: Vec<SpaceTransition>,
-    pub consent: RulebookConsent,
+    pub needed: NeededApprovals,
     pub voters: BTreeSet<String>,
     /// The changes in words. A space that stays as it is has no section.
     pub sections: Vec<Section>,
@@ -174,15 +174,15 @@ impl Plan {
         let bound = bound.unwrap_or_default();
         let proposer = proposer.unwrap_or_default();
         let is_company = |name: &str| records.is_company(name);
-        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters, &is_company);
-        consent.needs_vote |= is_new_edition;
+        let mut needed = NeededApprovals::of(proposer, &transitions, &bound, &voters, &is_company);
+        needed.needs_vote |= is_new_edition;
         let mut proposal = RulebookProposal::new(basis, text.to_owned(), declared);
         let has_new_declarations = in_effect.as_ref() != Some(&declarations);
         proposal.declarations = Some(declarations);
 
         Ok(Self {
             proposal,
-            consent,
+            needed,
             voters: voters.into_iter().map(str::to_owned).collect(),
             rulebook,
             replaces,
@@ -236,10 +236,10 @@ impl Plan {
         }
 
         // A space that was empty may have got an entry, so that the change now needs a vote.
-        if plan.consent.needs_vote && !open.consent.needs_vote {
+        if plan.needed.needs_vote && !open.needed.needs_vote {
             return Err(Error::Outdated);
         }
-        plan.consent.clone_from(&open.consent);
+        plan.needed.clone_from(&open.needed);
         Ok(plan)
     }
 

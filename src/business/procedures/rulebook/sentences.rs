@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use consortium_records::{
-    Keep, MissingApprovals, Mode, RulebookConsent, SpaceTerms, SpaceTransition, Who,
+    Keep, MissingApprovals, Mode, NeededApprovals, SpaceTerms, SpaceTransition, Who,
 };
 use consortium_rulebook::{Companies, Field, Kind, Rulebook, Space, has_kind};
 use consortium_rules::{Rule, RuleSet};
@@ -596,24 +596,24 @@ pub(super) fn of_dropped_spaces(rulebook: &Rulebook, previous: Option<&Rulebook>
 }
 
 /// Says whose approvals a plan needs on a ledger with these `voters`.
-pub fn consent_in_words(consent: &RulebookConsent, voters: &BTreeSet<String>) -> String {
+pub fn needed_in_words(needed: &NeededApprovals, voters: &BTreeSet<String>) -> String {
     let voters = BTreeSet::from_iter(voters.iter().map(String::as_str));
     let voter_count = voters.len();
     let nobody = BTreeSet::new();
-    let missing = consent.missing(&nobody, &voters);
+    let missing = needed.missing(&nobody, &voters);
     let text = format!("It needs the approval of {}.", missing_in_words(&missing));
-    if consent.needs_vote {
+    if needed.needs_vote {
         return text
             + " That includes as many members as a ballot needs, because it is the first rulebook \
                of edition 2, relaxes terms or overrules an owner.";
     }
 
-    let mut with_vote = consent.clone();
+    let mut with_vote = needed.clone();
     with_vote.needs_vote = true;
     let by_vote = with_vote.missing(&nobody, &voters);
 
     // A member must not take itself for one that has a veto.
-    let dispensable = &missing.members - &consent.required;
+    let dispensable = &missing.members - &needed.required;
     let named = by_vote.members.iter();
     let votes = by_vote.others + named.filter(|name| voters.contains(name.as_str())).count();
     if dispensable.is_empty() || votes == voter_count {

@@ -226,7 +226,7 @@ impl<'a> Records<'a> {
             }
         }
 
-        let mut named = open.consent.required.iter().chain(&open.consent.affected);
+        let mut named = open.needed.required.iter().chain(&open.needed.affected);
         let has_one_left = named.any(|company| !self.is_company(company));
         let is_outdated = open.replaces != number || has_one_left || {
             let standings = self.standings(&open.proposal.spaces).await?;
@@ -234,7 +234,7 @@ impl<'a> Records<'a> {
         };
 
         Ok(Proposed {
-            missing: open.consent.missing(&approved, &self.voters()),
+            missing: open.needed.missing(&approved, &self.voters()),
             open,
             proposed_us,
             approved,

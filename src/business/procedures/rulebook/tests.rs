@@ -2,7 +2,7 @@
 
 use consortium_crypto::Digest;
 use consortium_records::{
-    MissingApprovals, Operation, RulebookAnswer, RulebookConsent, RulebookProposal, SpaceTransition,
+    MissingApprovals, NeededApprovals, Operation, RulebookAnswer, RulebookProposal, SpaceTransition,
 };
 
 use super::approval::{State, Step, next_step};
@@ -303,7 +303,7 @@ fn a_plan_states_a_new_order_of_fields() {
 fn a_plan_says_whose_approval_a_quorum_can_replace() {
     let names = |all: &str| all.split_whitespace().map(str::to_owned).collect();
     let bypass = " It can also take effect without d, if 3 of the 4 members approve.";
-    for (required, affected, voters, needed, remark) in [
+    for (required, affected, voters, approvers, remark) in [
         ("a b", "", "a b c d", "a and b", ""),
         ("a b", "d", "a b c d", "a, b and d", bypass),
         ("a b", "c d", "a b c d", "a, b and 1 other member", ""),
@@ -312,11 +312,11 @@ fn a_plan_says_whose_approval_a_quorum_can_replace() {
         ("a p", "", "a b c d", "a, p and 1 other member", ""),
         ("a b p", "d", "a b c d", "a, b, d and p", bypass),
     ] {
-        let mut consent = RulebookConsent::default();
-        consent.required = names(required);
-        consent.affected = names(affected);
-        let expected = format!("It needs the approval of {needed}.{remark}");
-        assert_eq!(consent_in_words(&consent, &names(voters)), expected);
+        let mut needed = NeededApprovals::default();
+        needed.required = names(required);
+        needed.affected = names(affected);
+        let expected = format!("It needs the approval of {approvers}.{remark}");
+        assert_eq!(needed_in_words(&needed, &names(voters)), expected);
     }
 }
 

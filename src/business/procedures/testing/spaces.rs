@@ -6,7 +6,7 @@ use consortium_client::confidential::{Keyring, Names};
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::keys;
-use consortium_membership::register::{Act, Consent};
+use consortium_membership::register::{Act, NameRequest};
 use consortium_records::{NewSpace, Rules, Who};
 
 use super::{APPLICATION, HEIGHT, TestLedger, key};
@@ -111,7 +111,10 @@ impl Company {
             member.submit(&self.ledger, &revoke, name).await.unwrap();
         }
 
-        let add = Act::ListClient(name.into(), Consent::make(&chain, &self.name, name, secret));
+        let add = Act::ListClient(
+            name.into(),
+            NameRequest::make(&chain, &self.name, name, secret),
+        );
         member.submit(&self.ledger, &add, name).await.unwrap();
         self.keyring(secret).await.announce().await.unwrap();
     }

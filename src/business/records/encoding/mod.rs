@@ -39,7 +39,7 @@ pub(super) mod rejection;
 pub(super) mod rows;
 pub(super) mod rule_rows;
 pub(super) mod rulebook;
-pub(super) mod rulebook_consent;
+pub(super) mod rulebook_approvals;
 pub(super) mod size_class;
 pub(super) mod space;
 pub(super) mod space_terms;

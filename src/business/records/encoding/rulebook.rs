@@ -18,7 +18,7 @@ use super::declarations::{DECLARATIONS, Declarations};
 use super::form::{FormError, copy, read_flag, read_name, require, write_name};
 use super::reader_operations::{NewConfidential, READERS_MAX, ReaderChange};
 use super::rows::Version;
-use super::rulebook_consent::RulebookConsent;
+use super::rulebook_approvals::NeededApprovals;
 use super::space::PREFIX;
 use super::space_terms::SpaceTerms;
 use super::totals::Measure;
@@ -94,7 +94,7 @@ pub struct OpenRulebook {
     /// The number of the rulebook that it replaces, or 0 if there was none.
     pub replaces: u64,
     /// The approvals that it needs.
-    pub consent: RulebookConsent,
+    pub needed: NeededApprovals,
     /// The proposal.
     pub proposal: RulebookProposal,
 }
@@ -365,7 +365,7 @@ impl OpenRulebook {
             proposer: read_name(cursor)?.to_owned(),
             deadline_us: cursor.u64()?,
             replaces: cursor.u64()?,
-            consent: RulebookConsent::read(cursor)?,
+            needed: NeededApprovals::read(cursor)?,
             proposal: RulebookProposal::read(cursor)?,
         };
         if !cursor.rest().is_empty() {
@@ -386,7 +386,7 @@ impl OpenRulebook {
         write_name(&self.proposer, &mut out);
         out.extend_from_slice(&self.deadline_us.to_le_bytes());
         out.extend_from_slice(&self.replaces.to_le_bytes());
-        self.consent.write(&mut out);
+        self.needed.write(&mut out);
 
         let written = self.proposal.write(&mut out);
         written.expect("a decoded proposal must encode");

@@ -29,7 +29,7 @@ use crate::encoding::private_fields::{PartReference, record_of_part, references_
 use crate::encoding::protections::{DeclaredGroup, Protection};
 use crate::encoding::references::{UNCOUNTED, group_of};
 use crate::encoding::rows::{self, ERASED};
-use crate::encoding::rulebook_consent::SpaceTransition;
+use crate::encoding::rulebook_approvals::SpaceTransition;
 use crate::state::eras::{When, when};
 use crate::state::totals::{Kept, Shifts};
 

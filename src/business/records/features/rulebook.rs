@@ -1,6 +1,6 @@
 //! Executes the operations that propose, approve and reject a rulebook.
 //!
-//! Each member can have one open proposal. The approval that completes its consent changes the
+//! Each member can have one open proposal. The last approval that it needs changes the
 //! spaces (`rulebook_changes`) and stores the text. The texts of the results must not change.
 //!
 //! Invariants:
@@ -32,7 +32,7 @@ use crate::encoding::rulebook::{
     OpenRulebook, RULEBOOK, RULEBOOK_LIFETIME_US, RULEBOOK_PARTIES, RULEBOOK_PROPOSALS,
     RulebookAnswer, RulebookParties, RulebookProposal, is_rulebook_history,
 };
-use crate::encoding::rulebook_consent::{MissingApprovals, RulebookConsent, SpaceTransition};
+use crate::encoding::rulebook_approvals::{MissingApprovals, NeededApprovals, SpaceTransition};
 use crate::encoding::space::{Keep, Rules, Space, Who};
 use crate::encoding::space_terms::SpaceTerms;
 
@@ -42,7 +42,7 @@ struct Plan {
     number: u64,
     basis: Digest,
     transitions: Vec<SpaceTransition>,
-    consent: RulebookConsent,
+    needed: NeededApprovals,
 }
 
 impl Step<'_, '_> {
@@ -70,7 +70,7 @@ impl Step<'_, '_> {
             proposer: member,
             deadline_us: self.block.timestamp_us.saturating_add(RULEBOOK_LIFETIME_US),
             replaces: plan.number,
-            consent: plan.consent,
+            needed: plan.needed,
             proposal,
         };
         let value = open.to_value();
@@ -87,7 +87,7 @@ impl Step<'_, '_> {
     pub(crate) fn answer_rulebook(&mut self, answer: &RulebookAnswer) -> Result<Bytes, Outcome> {
         let member = self.answering_company()?;
         let open = self.open_rulebook(answer)?;
-        if !self.signers.is_member(&member) && !open.consent.names(&member) {
+        if !self.signers.is_member(&member) && !open.needed.names(&member) {
             let why = "this rulebook changes no space that names the signer, which has no vote";
             return Err(refused(Code::Denied, why));
         }
@@ -112,7 +112,7 @@ impl Step<'_, '_> {
         approvals.insert(member.clone(), (self.signer.clone(), answer.clone()));
         let approved = BTreeSet::from_iter(approvals.keys().cloned());
 
-        let missing = open.consent.missing(&approved, &voters(self.signers));
+        let missing = open.needed.missing(&approved, &voters(self.signers));
         if missing.count() > 0 {
             let mut assumed = Approvals::assumed(self.signer, &open.proposer);
             assumed.secrets.clone_from(&answer.secrets);
@@ -260,14 +260,15 @@ impl Step<'_, '_> {
         }
     }
 
-    /// Checks that `open` has not expired, and that its plan and its consent are still the same.
+    /// Checks that `open` has not expired, and that its plan and its needed approvals are still the
+    /// same.
     fn check_current(&mut self, open: &OpenRulebook) -> Result<Plan, Outcome> {
         if self.block.timestamp_us >= open.deadline_us {
             return Err(refused(Code::Agreement, "the proposal has expired"));
         }
 
         let plan = self.plan(&open.proposer, &open.proposal)?;
-        let is_same = plan.basis == open.proposal.basis && plan.consent == open.consent;
+        let is_same = plan.basis == open.proposal.basis && plan.needed == open.needed;
         if !is_same {
             return Err(outdated());
         }
@@ -300,12 +301,12 @@ impl Step<'_, '_> {
         let is_company = |name: &str| self.signers.is_company(name);
 
         // Edition 2 also stops the writes of members that the rulebook does not name.
-        let mut consent = RulebookConsent::of(proposer, &transitions, &bound, &voters, &is_company);
-        consent.needs_vote |= self.check_edition(proposal)?;
+        let mut needed = NeededApprovals::of(proposer, &transitions, &bound, &voters, &is_company);
+        needed.needs_vote |= self.check_edition(proposal)?;
         Ok(Plan {
             number,
             basis: RulebookProposal::basis_of(number, existing),
-            consent,
+            needed,
             transitions,
         })
     }
@@ -337,7 +338,7 @@ impl Step<'_, '_> {
     ) -> Result<BTreeMap<String, (Signer, RulebookAnswer)>, Outcome> {
         let mut approvals = BTreeMap::new();
         let mut companies = voters(self.signers);
-        let named = open.consent.required.iter().chain(&open.consent.affected);
+        let named = open.needed.required.iter().chain(&open.needed.affected);
         companies.extend(named.map(String::as_str));
 
         for member in companies {

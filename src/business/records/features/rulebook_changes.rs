@@ -15,7 +15,7 @@ use crate::encoding::code::{Code, refused};
 use crate::encoding::operation::SpaceChange;
 use crate::encoding::reader_operations::{NewSpace, ReaderChange};
 use crate::encoding::rulebook::{ReaderSecrets, RulebookAnswer};
-use crate::encoding::rulebook_consent::SpaceTransition;
+use crate::encoding::rulebook_approvals::SpaceTransition;
 use crate::encoding::space::Who;
 use crate::encoding::space_terms::SpaceTerms;
 use crate::state::rule_sets::newest;
@@ -53,7 +53,7 @@ struct SignedAction<'a> {
 }
 
 impl Approvals {
-    /// Assumes that every member approves, to try a proposal whose consent is incomplete.
+    /// Assumes that every member approves, to try a proposal that still lacks approvals.
     ///
     /// They all get the key of `signer`. Only the holder of secrets needs its real key, and no
     /// secrets but those of `signer` are tried.
@@ -298,7 +298,7 @@ impl Translation<'_, '_> {
             return self.create();
         };
 
-        // The consent is complete, so if an owner has not approved, n − f members have.
+        // The approvals are complete, so if an owner has not approved, n − f members have.
         let signers = match self.approvals.owners(current) {
             Some(owners) if !needs_vote => owners,
             _ => vec![Signer::Vote],

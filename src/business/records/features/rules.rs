@@ -3,7 +3,7 @@
 //! The texts and constants are part of certified results, so they must not change.
 //!
 //! Invariants:
-//! - A rule disappears only by a vote, or with the consent of several owners who have set it
+//! - A rule disappears only by a vote, or with the approval of several owners who have set it
 //!   together and have owned the space ever since, or from a space that has never had an entry.
 //!   Enforced by `needs_vote`.
 

@@ -24,8 +24,8 @@ pub(crate) fn deadlines(state: &State, member: &str, voters: &[String]) -> Ruleb
 
     let mut deadlines = RulebookDeadlines::default();
     for open in proposals.filter(|open| open.replaces == number) {
-        let consent = &open.consent;
-        let is_bound = consent.required.contains(member) || consent.affected.contains(member);
+        let needed = &open.needed;
+        let is_bound = needed.required.contains(member) || needed.affected.contains(member);
         if is_bound && !has_answered(state, &open, member) {
             deadlines.unanswered_us.push(open.deadline_us);
         }

@@ -394,7 +394,7 @@ fn a_rehearsal_takes_no_room_from_the_real_changes() {
 }
 
 #[test]
-fn a_plan_is_outdated_by_a_change_of_its_spaces_the_rulebook_or_its_consent() {
+fn a_plan_is_outdated_by_a_change_of_its_spaces_the_rulebook_or_its_needed_approvals() {
     let before = ruled(terms("a/", "alice", &["alice", "bob"]), &["new > 0"]);
     let after = terms("a/", "alice", &["alice", "bob"]);
     let events: [fn(&mut Ledger); 4] = [

@@ -6,13 +6,13 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_datadir::shell_quoting::word;
 use consortium_engine_client::{Api, Keystore};
-use consortium_membership::register::Consent;
-use consortium_procedures::consent;
-use consortium_procedures::consent::ParseError::{NoKey, NoSignature};
+use consortium_membership::register::NameRequest;
+use consortium_procedures::name_request;
+use consortium_procedures::name_request::ParseError::{NoKey, NoSignature};
 use serde::Serialize;
 
 use crate::commands::client::{Member, check_name};
-use crate::shared::keys::ConsentLine;
+use crate::shared::keys::NameRequestLine;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::NextStep;
 use crate::shell::options::Common;
@@ -34,16 +34,16 @@ pub(crate) struct ConsentArgs {
 
 /// The output of `client consent`.
 #[derive(Serialize)]
-struct Consented {
+struct ConsentOutput {
     name: String,
     key: PublicKey,
-    /// The consent without the application's part.
+    /// The name request without the application's part.
     consent: String,
     line: String,
 }
 
 impl ConsentArgs {
-    pub(super) fn run_offline<L: ConsentLine>(
+    pub(super) fn run_offline<L: NameRequestLine>(
         &self,
         common: &Common,
         genesis: &Genesis,
@@ -51,14 +51,14 @@ impl ConsentArgs {
         self.print::<L>(common, &genesis.chain(), Some(genesis), Height(0))
     }
 
-    pub(super) async fn run<L: ConsentLine>(
+    pub(super) async fn run<L: NameRequestLine>(
         &self,
         common: &Common,
         targets: &Targets,
     ) -> Result<(), Failure> {
         let chain = targets.chain().await?;
 
-        // The consent itself is valid at any height, so no member has to respond.
+        // The name request itself is valid at any height, so no member has to respond.
         let statuses = targets.every(async |api: Api, _| api.status(QUICK).await);
         let statuses = statuses.await.into_iter().flatten();
         let mut heights = Vec::from_iter(statuses.map(|status| status.tip.height));
@@ -68,7 +68,7 @@ impl ConsentArgs {
         self.print::<L>(common, &chain, targets.genesis.as_ref(), median)
     }
 
-    fn print<L: ConsentLine>(
+    fn print<L: NameRequestLine>(
         &self,
         common: &Common,
         chain: &Digest,
@@ -87,17 +87,17 @@ impl ConsentArgs {
         check_name(name)?;
 
         let secret = local_key(self.key.as_deref().unwrap_or(name), name)?;
-        let consent = Consent::make(chain, member, name, &secret);
+        let name_request = NameRequest::make(chain, member, name, &secret);
         let height = self.height.map_or(known, Height);
-        let line = L::new(consent, &secret, chain, genesis, height);
-        let consented = Consented {
+        let line = L::new(name_request, &secret, chain, genesis, height);
+        let output = ConsentOutput {
             name: signer.clone(),
-            key: consent.key,
-            consent: consent::line(&consent),
+            key: name_request.key,
+            consent: name_request::line(&name_request),
             line: line.text(),
         };
 
-        Output::new(common).document(&consented, |consented| consented.line.clone())?;
+        Output::new(common).document(&output, |output| output.line.clone())?;
         if let Some(note) = line.note() {
             say(note);
         }
@@ -122,8 +122,8 @@ fn local_key(file: &str, name: &str) -> Result<SecretKey, Failure> {
     }
 }
 
-/// Signs the consent of the local key `file` to be the client `name` of `member`.
-pub(super) async fn of_local<L: ConsentLine>(
+/// Signs the request of the local key `file` to be the client `name` of `member`.
+pub(super) async fn of_local<L: NameRequestLine>(
     targets: &Targets,
     file: &str,
     member: &Member,
@@ -132,7 +132,7 @@ pub(super) async fn of_local<L: ConsentLine>(
     let chain = targets.chain().await?;
     let secret = local_key(file, name)?;
     Ok(L::new(
-        Consent::make(&chain, &member.name, name, &secret),
+        NameRequest::make(&chain, &member.name, name, &secret),
         &secret,
         &chain,
         targets.genesis.as_ref(),
@@ -141,28 +141,28 @@ pub(super) async fn of_local<L: ConsentLine>(
 }
 
 /// Parses the output of `client consent`. Returns `None` if `text` is the name of a local key.
-pub(super) fn parse<L: ConsentLine>(
+pub(super) fn parse<L: NameRequestLine>(
     text: &str,
     member: &str,
     name: &str,
 ) -> Result<Option<L>, Failure> {
-    let what = match consent::parse(text) {
-        Ok((consent, _)) => match L::parse(consent, text) {
+    let what = match name_request::parse(text) {
+        Ok((name_request, _)) => match L::parse(name_request, text) {
             Ok(line) => return Ok(Some(line)),
             Err(what) => what,
         },
         Err(NoKey) => return Ok(None),
         Err(NoSignature) => {
-            "a key can be added only with its holder's consent. Expected the key and the holder's \
+            "a key can be added only with its holder's request. Expected the key and the holder's \
              signature in the form KEY:SIGNATURE"
                 .to_owned()
         }
     };
-    let next = ask_for_consent(&format!("{member}/{name}"));
+    let next = ask_for_name_request(&format!("{member}/{name}"));
     Err(Failure::usage(ErrorName::NoConsent, what, next))
 }
 
-pub(super) fn ask_for_consent(signer: &str) -> NextStep {
+pub(super) fn ask_for_name_request(signer: &str) -> NextStep {
     format!(
         "on the machine that has the key, run `consortium client consent {} --genesis FILE`, then \
          repeat this command and give the line that it prints as the KEY argument",

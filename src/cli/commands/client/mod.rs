@@ -1,8 +1,8 @@
 //! The `client` commands, with which a member gives names to its client keys.
 //!
-//! A key can be named only with its signed consent, so that a member cannot claim someone else's
-//! key. If the key is on another machine, `client consent` creates the consent there and the secret
-//! never moves. See `docs/operate/members.md`.
+//! A key can be named only with its signed name request, so that a member cannot claim someone
+//! else's key. If the key is on another machine, `client consent` creates the request there and the
+//! secret never moves. See `docs/operate/members.md`.
 
 mod consent;
 
@@ -26,10 +26,10 @@ use consortium_procedures::clients;
 use consortium_procedures::votes::check_format;
 use serde::Serialize;
 
-use self::consent::{ConsentArgs, ask_for_consent};
+use self::consent::{ConsentArgs, ask_for_name_request};
 use self::rights::RightsArgs;
 use self::scopes::May;
-use crate::shared::keys::{ConsentLine, Keys};
+use crate::shared::keys::{Keys, NameRequestLine};
 use crate::shared::membership::submit_operation::unreadable;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger, on_member};
@@ -96,7 +96,7 @@ pub(crate) enum ClientCommand<X: Subcommand> {
     /// List the names and keys of all members and their clients.
     #[command(after_help = "Example:  consortium client list -o json")]
     List,
-    /// Print a local key with its consent to a name, for the member's `client add`.
+    /// Print a local key with its request for a name, for the member's `client add`.
     #[command(
         after_help = "Example:  consortium client consent alice/billing --genesis genesis.json"
     )]
@@ -121,7 +121,7 @@ pub(crate) async fn run<K: Keys>(
     common: &Common,
     command: &ClientCommand<K::ClientCommand>,
 ) -> Result<(), Failure> {
-    // A key without a name has no access yet, so its consent must not need a member.
+    // A key without a name has no access yet, so its request must not need a member.
     if let ClientCommand::Consent(args) = command
         && let Some(path) = &common.genesis
     {
@@ -176,7 +176,7 @@ pub(crate) async fn run<K: Keys>(
                     true,
                 ),
             };
-            let consent = line.consent();
+            let name_request = line.name_request();
 
             let is_repeatable = rights.is_given();
             let full_name = format!("{}/{name}", member.name);
@@ -184,7 +184,7 @@ pub(crate) async fn run<K: Keys>(
 
             match member.key_of(name) {
                 // An earlier attempt may have been interrupted before it set the scopes.
-                Some(key) if key == consent.key && is_repeatable => {
+                Some(key) if key == name_request.key && is_repeatable => {
                     member
                         .allow(common, &targets, name, may.as_ref(), rights)
                         .await?;
@@ -199,16 +199,16 @@ pub(crate) async fn run<K: Keys>(
             }
 
             let identity = member.identity.clone();
-            let act = Act::ListClient(name.clone(), consent);
+            let act = Act::ListClient(name.clone(), name_request);
             let changed = member.submit(&targets, &act, name).await?;
             let mut changed = Changed {
-                key: Some(consent.key),
-                writes: rights.limit_in_effect(&targets, &consent.key).await,
+                key: Some(name_request.key),
+                writes: rights.limit_in_effect(&targets, &name_request.key).await,
                 ..changed
             };
 
             match may {
-                Some(May(may)) => scopes::grant(&targets, &identity, consent.key, may).await?,
+                Some(May(may)) => scopes::grant(&targets, &identity, name_request.key, may).await?,
                 None => scopes::note_lack(&targets, name).await,
             }
             rights.note_narrow_reads(name);
@@ -399,7 +399,7 @@ fn refused(name: &str, code: u16) -> Failure {
                 "choose another name, or give the existing client a new key with ",
                 on_member("client replace NAME"),
             ],
-            ClientRefusal::NoConsent => ask_for_consent(name),
+            ClientRefusal::NoConsent => ask_for_name_request(name),
             ClientRefusal::NoClient | _ => list(),
         };
         return Failure::refused(

@@ -8,9 +8,9 @@ use consortium_procedures::home::Home;
 use consortium_procedures::replace::{Error, Event, Outcome, ReplaceClient};
 use serde::Serialize;
 
-use crate::commands::client::consent::{self, ask_for_consent};
+use crate::commands::client::consent::{self, ask_for_name_request};
 use crate::commands::client::{Changed, scopes};
-use crate::shared::keys::{Aftermath, ConsentLine, Keys};
+use crate::shared::keys::{Aftermath, Keys, NameRequestLine};
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger, on_member, prefix_word};
 use crate::shell::options::Common;
@@ -27,7 +27,8 @@ struct Replaced {
     aftermath: Aftermath,
 }
 
-/// Replaces the key of the client `name` with that in the consent `line`, or with a new local one.
+/// Replaces the key of the client `name` with that in the name request `line`, or with a new local
+/// one.
 pub(super) async fn run<K: Keys>(
     common: &Common,
     targets: &Targets,
@@ -53,10 +54,10 @@ pub(super) async fn run<K: Keys>(
     };
 
     let home = Home::from_environment(common.dir.as_deref());
-    let consent = given.as_ref().map(ConsentLine::consent);
+    let name_request = given.as_ref().map(NameRequestLine::name_request);
     let handover = K::handover(&home, given);
     let procedure =
-        ReplaceClient::new(targets, &home, handover, member, name, consent, report).await;
+        ReplaceClient::new(targets, &home, handover, member, name, name_request, report).await;
     let procedure = procedure.map_err(explain)?;
     let result = consortium_procedures::run(procedure, report).await;
     if result.is_err() && has_begun {
@@ -122,7 +123,7 @@ fn note<K: Keys>(event: Event<K::Event>) {
 pub(crate) fn explain<E: Display>(error: Error<E>, of_handover: fn(E) -> Failure) -> Failure {
     match error {
         Error::NoConsent { ref name } => {
-            Failure::usage(ErrorName::NoConsent, &error, ask_for_consent(name))
+            Failure::usage(ErrorName::NoConsent, &error, ask_for_name_request(name))
         }
         Error::NoClient { .. } => Failure::refused(
             ErrorName::NoClient,
@@ -148,7 +149,7 @@ pub(crate) fn explain<E: Display>(error: Error<E>, of_handover: fn(E) -> Failure
                 prefix_word(&prefix)
             ),
             "copy the old key's file into $CONSORTIUM_HOME, and repeat this command without a \
-                 consent. If that key is lost, first hand the space to another reader with \
+                 name request. If that key is lost, first hand the space to another reader with \
                  `consortium space change PREFIX --owner READER`. To stop the key at once, run \
                  `consortium client revoke`",
         ),
@@ -176,7 +177,9 @@ pub(crate) fn explain<E: Display>(error: Error<E>, of_handover: fn(E) -> Failure
             "create a new key with `consortium client consent MEMBER/NAME NEW_KEY` on the \
                  application's machine, and add the line that it prints to this command",
         ),
-        Error::NoNewKey => Failure::usage(ErrorName::KeyNotFound, error, "give its consent again"),
+        Error::NoNewKey => {
+            Failure::usage(ErrorName::KeyNotFound, error, "give its name request again")
+        }
         Error::Request(error) => error.into(),
         Error::Clients(error) => error.into(),
         Error::Scopes(error) => error.into(),

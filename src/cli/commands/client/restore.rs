@@ -6,7 +6,7 @@ use clap::Args;
 use consortium_crypto::SecretKey;
 use consortium_datadir::member_dir;
 use consortium_engine_client::Keystore;
-use consortium_membership::register::Consent;
+use consortium_membership::register::NameRequest;
 use consortium_procedures::home::Home;
 use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
 use serde::Serialize;
@@ -40,7 +40,7 @@ fn named_scopes(text: &str) -> Result<(String, May), String> {
 #[derive(Serialize)]
 struct Restored {
     restored: Vec<String>,
-    /// The clients whose consent is missing.
+    /// The clients whose name request is missing.
     waiting: Vec<String>,
 }
 
@@ -55,19 +55,19 @@ pub(super) async fn run<K: Keys>(
     let path = list.path().to_owned();
     let member = Member::find(common, targets, None).await?;
 
-    let mut consents = Vec::new();
+    let mut name_requests = Vec::new();
     for file in &args.consents {
         let text = member_dir::read_text(file)?;
-        consents.push((
+        name_requests.push((
             file.clone(),
-            consent::parse::<Consent>(text.trim(), &member.name, "NAME")?,
+            consent::parse::<NameRequest>(text.trim(), &member.name, "NAME")?,
         ));
     }
     let request = Request {
         member: &member.name,
         identity: &member.identity,
         local: local_keys(),
-        consents,
+        name_requests,
         scoped: args.may.iter().map(|(name, _)| name.clone()).collect(),
     };
     let procedure = RestoreClients::new(targets, list, request).await?;
@@ -95,7 +95,7 @@ impl From<Error> for Failure {
         let correct = "correct it, or add a new client with `consortium client add`";
         match error {
             Error::UnknownName { .. } => Self::refused(ErrorName::NoClient, error, correct),
-            Error::UnknownConsent { .. } => Self::refused(ErrorName::NoConsent, error, correct),
+            Error::UnknownNameRequest { .. } => Self::refused(ErrorName::NoConsent, error, correct),
             Error::Limit { signer, source } => rights::explain(*source, &signer),
             Error::Refused { signer, code } => refused(&signer, code),
             Error::Unreadable => unreadable(),
@@ -129,7 +129,7 @@ impl Restored {
         let waiting = self
             .waiting
             .iter()
-            .map(|name| vec![name.clone(), "needs consent".into()]);
+            .map(|name| vec![name.clone(), "needs a name request".into()]);
 
         table(&["name", "state"], &Vec::from_iter(restored.chain(waiting)))
     }

@@ -112,7 +112,7 @@ pub(crate) enum MemberCommand {
         /// The member to replace, by name, or by its id or the first digits of it.
         #[arg(value_name = "NAME|ID")]
         old: String,
-        /// The new member's identity key or public file, or the consent of a partner's new key.
+        /// The new member's identity key or public file, or the request of a partner's new key.
         #[arg(value_name = "KEY|FILE")]
         new: String,
         #[command(flatten)]

@@ -12,7 +12,7 @@ use consortium_datadir::shell_quoting::word;
 use consortium_membership::register::{PartnerAct, Refusal};
 use consortium_procedures::home::Home;
 use consortium_procedures::partners::{self, Error, IdentityError};
-use consortium_procedures::{Ledger, consent};
+use consortium_procedures::{Ledger, name_request};
 use serde::Serialize;
 
 use crate::shared::formats;
@@ -26,7 +26,7 @@ use crate::shell::output::{Output, pairs, say};
 use crate::shell::target::Targets;
 use crate::shell::{packaged, signing, terminal};
 
-const ASK_FOR_CONSENT: &str =
+const ASK_FOR_NAME_REQUEST: &str =
     "give the line that `consortium member join --partner` prints in the partner's new directory";
 
 /// What the members need in order to admit a new key.
@@ -34,7 +34,7 @@ const ASK_FOR_CONSENT: &str =
 struct Applicant {
     name: String,
     key: PublicKey,
-    /// The key's consent to replace a lost key of the partner.
+    /// The key's request to replace a lost key of the partner.
     consent: String,
 }
 
@@ -70,11 +70,11 @@ pub(super) async fn join<K: Keys>(common: &Common, name: String) -> Result<(), F
     let identity = partners::prepare(dir, &settings, common.genesis.as_deref())?;
     member_dir::check_ledger(dir, &genesis.chain())?;
 
-    let key_consent = PartnerAct::key_consent(&genesis.chain(), &settings.name, &identity);
+    let key_request = PartnerAct::key_request(&genesis.chain(), &settings.name, &identity);
     let applicant = Applicant {
         name: settings.name,
         key: identity.public(),
-        consent: consent::line(&key_consent),
+        consent: name_request::line(&key_request),
     };
     if is_new {
         return print_applicant(common, dir, &applicant);
@@ -159,24 +159,24 @@ pub(super) async fn remove(common: &Common, targets: &Targets, name: &str) -> Re
     OperationResult::of_change("partner_removal", change).print(common)
 }
 
-/// Votes to give `partner` the key whose consent is in `line`.
+/// Votes to give `partner` the key whose name request is in `line`.
 pub(super) async fn replace(
     common: &Common,
     targets: &Targets,
     partner: &SignerEntry,
     line: &str,
 ) -> Result<(), Failure> {
-    let (consent, _) = consent::parse(line)
-        .map_err(|error| Failure::usage(ErrorName::NoConsent, error, ASK_FOR_CONSENT))?;
+    let (name_request, _) = name_request::parse(line)
+        .map_err(|error| Failure::usage(ErrorName::NoConsent, error, ASK_FOR_NAME_REQUEST))?;
 
     let name = terminal::line(&partner.name);
-    let key = consent.key;
+    let key = name_request.key;
     say(format!(
         "warning: whoever holds the key {key} will sign for {name}. Confirm it with {name} itself, \
          and not with its sponsor"
     ));
 
-    let change = partners::move_key(targets, &folders(common)?, partner, consent).await?;
+    let change = partners::move_key(targets, &folders(common)?, partner, name_request).await?;
     OperationResult::of_change("partner_key", change).print(common)?;
     say(format!(
         "next: once the ballot has passed, {name} repeats `consortium member join --partner`. The \
@@ -264,7 +264,7 @@ impl From<Error> for Failure {
                 "name the right company's directory with --dir",
             ),
             Error::NoPartner { .. } => Self::refused(ErrorName::NoMember, error, see_list),
-            Error::NoConsent => Self::refused(ErrorName::NoConsent, error, ASK_FOR_CONSENT),
+            Error::NoConsent => Self::refused(ErrorName::NoConsent, error, ASK_FOR_NAME_REQUEST),
             Error::Refused {
                 refusal: Refusal::NameUsed,
             } => Self::refused(

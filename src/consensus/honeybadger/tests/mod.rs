@@ -201,7 +201,7 @@ fn an_item_of_another_branch_never_follows_an_emission() {
 }
 
 #[test]
-fn a_candidate_counts_only_with_a_quorums_signatures_and_the_judges_consent() {
+fn a_candidate_counts_only_with_a_quorums_signatures_and_the_judges_approval() {
     let judge: ItemJudge = std::sync::Arc::new(|it| it.digest.0[0] != FORGED);
     let group = |me| Group::of(setup(4, me), Rule::Gate(Some(judge.clone()))).unwrap();
     let part = |it: Item, signers: &[usize]| {

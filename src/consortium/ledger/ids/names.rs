@@ -13,7 +13,7 @@
 //! Invariants:
 //! - From format 5, no transaction of a replaced key reaches the application if it has an id.
 //!   Tested by `from_format_5_the_further_ids_of_a_replaced_key_are_rejected`.
-//! - A key is related only to keys that have had its own name, to which each has consented, and
+//! - A key is related only to keys that have had its own name, which each has requested, and
 //!   never to a later one while it has no name. Tested by
 //!   `another_member_gains_nothing_from_the_same_client_name_or_a_former_key`.
 

@@ -3,7 +3,7 @@
 use consortium_blocks::WriteLimit;
 use consortium_blocks::quota::{Resource, UNNAMED};
 use consortium_crypto::internal::simulated_verifier;
-use consortium_membership::register::{Act, Consent, ShareChange};
+use consortium_membership::register::{Act, NameRequest, ShareChange};
 
 use super::own::{WORLD, founded, of, secret};
 use super::signers::through_a_snapshot;
@@ -255,14 +255,14 @@ fn only_a_lone_and_marked_transaction_that_has_executed_is_recorded() {
 #[test]
 fn a_key_that_may_only_read_takes_no_room() {
     let mut run = Run::new(4);
-    let consent = Consent::make(
+    let name_request = NameRequest::make(
         &run.ledger.tip().chain,
         "member-0",
         "audit",
         &secret(STRANGER),
     );
     let acts = [
-        Act::ListClient("audit".into(), consent),
+        Act::ListClient("audit".into(), name_request),
         Act::LimitClient("audit".into(), Some(WriteLimit::READ_ONLY)),
     ];
     for (sequence, act) in (0..).zip(acts) {

@@ -1,6 +1,6 @@
 //! An id keeps protecting a retry when its key is replaced, also on a successor ledger.
 
-use consortium_membership::register::{Act, Consent, LimitRefusal};
+use consortium_membership::register::{Act, LimitRefusal, NameRequest};
 
 use super::ids::Run;
 use super::own::secret;
@@ -27,14 +27,14 @@ impl Run {
         told(&applied.answers[0]).outcome.code
     }
 
-    pub(super) fn consent(&self, member: u8, key: u8) -> Consent {
+    pub(super) fn name_request(&self, member: u8, key: u8) -> NameRequest {
         let member = format!("member-{member}");
-        Consent::make(&self.ledger.tip().chain, &member, "shop", &secret(key))
+        NameRequest::make(&self.ledger.tip().chain, &member, "shop", &secret(key))
     }
 
     /// Registers `key` as the client `shop` of `member`.
     pub(super) fn add(&mut self, member: u8, key: u8) {
-        let act = Act::ListClient("shop".into(), self.consent(member, key));
+        let act = Act::ListClient("shop".into(), self.name_request(member, key));
         assert_eq!(self.act(member, act), 0);
     }
 
@@ -159,7 +159,7 @@ fn a_key_may_have_ids_from_between_its_revocation_and_its_replacement() {
 fn another_member_gains_nothing_from_the_same_client_name_or_a_former_key() {
     let mut run = after_first_attempt(5);
     run.revoke(0);
-    let stolen = Act::ListClient("shop".into(), run.consent(0, OLD));
+    let stolen = Act::ListClient("shop".into(), run.name_request(0, OLD));
     assert_ne!(run.act(1, stolen), 0);
 
     run.add(1, NEWEST);

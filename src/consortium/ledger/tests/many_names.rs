@@ -3,7 +3,7 @@
 use consortium_crypto::SecretKey;
 use consortium_crypto::internal::simulated_key;
 use consortium_membership::register::{
-    Act, CLIENTS_PER_MEMBER_MAX, Consent, Refusal, names_visited_in_thread,
+    Act, CLIENTS_PER_MEMBER_MAX, NameRequest, Refusal, names_visited_in_thread,
 };
 
 use super::ids::Run;
@@ -33,8 +33,8 @@ fn with_the_most_names_a_block_of_writes_and_a_lookup_visit_none_of_them() {
     let mut run = Run::new(5);
     let chain = run.ledger.tip().chain;
     let listing = |name: String, key: &SecretKey| {
-        let consent = Consent::make(&chain, "member-0", &name, key);
-        Act::ListClient(name, consent)
+        let name_request = NameRequest::make(&chain, "member-0", &name, key);
+        Act::ListClient(name, name_request)
     };
     let device = |number: usize| {
         let seed = Digest::of(Domain::Member, &number.to_le_bytes());

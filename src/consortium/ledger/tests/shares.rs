@@ -5,7 +5,7 @@ use consortium_blocks::quota::Resource;
 use consortium_committee::{KeyProof, MemberId};
 use consortium_crypto::internal::simulated_verifier;
 use consortium_membership::register::{
-    Act, Charge, Consent, Motion, Operation, Refusal, ShareChange,
+    Act, Charge, Motion, NameRequest, Operation, Refusal, ShareChange,
 };
 
 use super::own::{WORLD, founded, of, secret};
@@ -69,8 +69,9 @@ impl Run {
 
     fn listing(&self, member: u8, client: u8) -> Vec<u8> {
         let (chain, name) = (self.ledger.tip().chain, format!("c{client}"));
-        let consent = Consent::make(&chain, &format!("member-{member}"), &name, &secret(client));
-        Act::ListClient(name, consent).to_bytes()
+        let name_request =
+            NameRequest::make(&chain, &format!("member-{member}"), &name, &secret(client));
+        Act::ListClient(name, name_request).to_bytes()
     }
 
     fn upgrade(&mut self) {

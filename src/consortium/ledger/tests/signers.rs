@@ -2,7 +2,7 @@
 
 use consortium_blocks::Signer;
 use consortium_checkpoint::Leaf;
-use consortium_membership::register::{Act, Consent, Done, Motion, Operation, Refusal};
+use consortium_membership::register::{Act, Done, Motion, NameRequest, Operation, Refusal};
 
 use super::own::{founded, of, secret};
 use super::*;
@@ -21,8 +21,9 @@ fn second(clients: Clients) -> Genesis {
 }
 
 fn listing(ledger: &Ledger) -> Vec<u8> {
-    let consent = Consent::make(&ledger.tip().chain, "member-0", "billing", &secret(CLIENT));
-    Act::ListClient("billing".into(), consent).to_bytes()
+    let name_request =
+        NameRequest::make(&ledger.tip().chain, "member-0", "billing", &secret(CLIENT));
+    Act::ListClient("billing".into(), name_request).to_bytes()
 }
 
 fn moved() -> (Vec<u8>, Digest) {

@@ -76,7 +76,7 @@ fn an_id_waits_for_the_next_block_if_its_key_has_just_got_its_name() {
         let mut groups = vec![run.with_id(OLD, 2, "pay")];
         let acts = [
             Act::StrikeClient("shop".into()),
-            Act::ListClient("shop".into(), run.consent(0, NEW)),
+            Act::ListClient("shop".into(), run.name_request(0, NEW)),
         ];
         for (sequence, act) in (0..).zip(acts) {
             let mut group = run.without_id(0, sequence);

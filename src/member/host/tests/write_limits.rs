@@ -3,7 +3,7 @@
 use consortium_application::{Application, Reach, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction, WriteLimit};
 use consortium_crypto::{Digest, SecretKey};
-use consortium_membership::register::{Act, Consent, LimitRefusal, PartnerAct, Refusal};
+use consortium_membership::register::{Act, LimitRefusal, NameRequest, PartnerAct, Refusal};
 use consortium_replica::{Answer, Decided, Ledger, Verdict};
 
 const ALICE: u8 = 0;
@@ -79,8 +79,9 @@ impl Member {
     }
 
     fn naming(&self) -> (u8, Vec<u8>) {
-        let consent = Consent::make(&self.ledger.tip().chain, "alice", "c", &secret(CLIENT));
-        (ALICE, Act::ListClient("c".into(), consent).to_bytes())
+        let name_request =
+            NameRequest::make(&self.ledger.tip().chain, "alice", "c", &secret(CLIENT));
+        (ALICE, Act::ListClient("c".into(), name_request).to_bytes())
     }
 }
 

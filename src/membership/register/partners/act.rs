@@ -7,11 +7,11 @@ use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, Signature};
 use consortium_util::{Malformed, Reader};
 
 use crate::register::operation::{Writer, read_public, read_text};
-use crate::register::{Act, Consent, is_signer_name};
+use crate::register::{Act, NameRequest, is_signer_name};
 
-/// What a key's consent has in place of a member's name. No member can have this name, so the
-/// consent is never valid for a client.
-pub(super) const KEY_CONSENT: &str = "partner#key";
+/// What a key's request has in place of a member's name. No member can have this name, so the
+/// request is never valid for a client.
+pub(super) const KEY_REQUEST: &str = "partner#key";
 
 /// An operation that admits or changes a partner. `name` is always the partner's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,15 +57,15 @@ pub enum PartnerAct {
     },
     /// Replaces the identity key of the partner that signs this.
     ReplaceKey {
-        /// The new key, from [`PartnerAct::key_consent`].
-        consent: Consent,
+        /// The new key, from [`PartnerAct::key_request`].
+        name_request: NameRequest,
     },
     /// Proposes to replace a partner's lost or stolen identity key, and votes in favour.
     MoveKey {
         /// The partner's name.
         name: String,
-        /// The new key, from [`PartnerAct::key_consent`].
-        consent: Consent,
+        /// The new key, from [`PartnerAct::key_request`].
+        name_request: NameRequest,
     },
     /// Proposes to remove a partner, and votes in favour. Its name is never given again.
     MoveRemoval {
@@ -75,9 +75,9 @@ pub enum PartnerAct {
 }
 
 impl PartnerAct {
-    /// Signs the consent of `secret` to becoming the identity key of the partner `name`.
-    pub fn key_consent(chain: &Digest, name: &str, secret: &SecretKey) -> Consent {
-        Consent::make(chain, KEY_CONSENT, name, secret)
+    /// Signs the request of `secret` to become the identity key of the partner `name`.
+    pub fn key_request(chain: &Digest, name: &str, secret: &SecretKey) -> NameRequest {
+        NameRequest::make(chain, KEY_REQUEST, name, secret)
     }
 
     /// Returns the operation's `snake_case` name, as used in output.
@@ -116,9 +116,9 @@ impl PartnerAct {
             Self::AskSponsor { sponsor } => out.u8(3).bytes(sponsor.as_bytes()),
             Self::Sponsor { name } => out.u8(4).bytes(name.as_bytes()),
             Self::Suspend { name } => out.u8(5).bytes(name.as_bytes()),
-            Self::ReplaceKey { consent } => write_consent(consent, out.u8(6)),
-            Self::MoveKey { name, consent } => {
-                write_consent(consent, out.u8(7).bytes(name.as_bytes()))
+            Self::ReplaceKey { name_request } => write_name_request(name_request, out.u8(6)),
+            Self::MoveKey { name, name_request } => {
+                write_name_request(name_request, out.u8(7).bytes(name.as_bytes()))
             }
             Self::MoveRemoval { name } => out.u8(8).bytes(name.as_bytes()),
         }
@@ -148,11 +148,11 @@ impl PartnerAct {
                 name: read_name(reader)?,
             },
             6 => Self::ReplaceKey {
-                consent: read_consent(reader)?,
+                name_request: read_name_request(reader)?,
             },
             7 => Self::MoveKey {
                 name: read_name(reader)?,
-                consent: read_consent(reader)?,
+                name_request: read_name_request(reader)?,
             },
             8 => Self::MoveRemoval {
                 name: read_name(reader)?,
@@ -179,21 +179,24 @@ impl fmt::Display for PartnerAct {
             Self::AskSponsor { sponsor } => write!(f, "ask {sponsor:?} to be the sponsor"),
             Self::Sponsor { name } => write!(f, "sponsor the partner {name:?}"),
             Self::Suspend { name } => write!(f, "suspend the partner {name:?}"),
-            Self::ReplaceKey { consent } => write!(f, "change the identity key to {}", consent.key),
-            Self::MoveKey { name, consent } => {
-                write!(f, "give the partner {name:?} the key {}", consent.key)
+            Self::ReplaceKey { name_request } => {
+                write!(f, "change the identity key to {}", name_request.key)
+            }
+            Self::MoveKey { name, name_request } => {
+                write!(f, "give the partner {name:?} the key {}", name_request.key)
             }
             Self::MoveRemoval { name } => write!(f, "remove the partner {name:?}"),
         }
     }
 }
 
-fn write_consent<'a>(consent: &Consent, out: &'a mut Writer) -> &'a mut Writer {
-    out.digest(&consent.key.0).raw(&consent.signature.0)
+fn write_name_request<'a>(name_request: &NameRequest, out: &'a mut Writer) -> &'a mut Writer {
+    out.digest(&name_request.key.0)
+        .raw(&name_request.signature.0)
 }
 
-fn read_consent(reader: &mut Reader<'_>) -> Result<Consent, Malformed> {
-    Ok(Consent {
+fn read_name_request(reader: &mut Reader<'_>) -> Result<NameRequest, Malformed> {
+    Ok(NameRequest {
         key: read_public(reader)?,
         signature: Signature(reader.array()?),
     })

@@ -5,7 +5,7 @@
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{PublicKey, Verifier};
 
-use super::act::{KEY_CONSENT, PartnerAct};
+use super::act::{KEY_REQUEST, PartnerAct};
 use super::{
     PARTNER_CLIENTS_MAX, PARTNER_INVITATIONS_MAX, PARTNER_KEYS_MAX, PARTNERS_MAX, SHARES_MIN,
     UNSPONSORED,
@@ -13,7 +13,7 @@ use super::{
 use crate::register::draft::Refused;
 use crate::register::names::{Holder, Names};
 use crate::register::quotas::RETIRED_KEYS_FOR_IDENTITY_MAX;
-use crate::register::{ClientRefusal, Consent, Deed, Entry, PartnerEvent, Refusal, Register};
+use crate::register::{ClientRefusal, Deed, Entry, NameRequest, PartnerEvent, Refusal, Register};
 
 /// The effect of an operation that has passed its checks.
 pub(in crate::register) enum Change {
@@ -140,7 +140,7 @@ impl<'a> Context<'a> {
                 }
                 Ok(Change::Suspend { name })
             }
-            PartnerAct::ReplaceKey { consent } => {
+            PartnerAct::ReplaceKey { name_request } => {
                 let partner = self.partner(signer()?)?;
                 let marks = self.names.retirement(partner);
                 self.register.check_retired_keys(
@@ -148,9 +148,9 @@ impl<'a> Context<'a> {
                     self.height,
                     RETIRED_KEYS_FOR_IDENTITY_MAX,
                 )?;
-                self.replace_key(partner.member.clone(), &consent)
+                self.replace_key(partner.member.clone(), &name_request)
             }
-            PartnerAct::MoveKey { name, consent } => self.replace_key(name, &consent),
+            PartnerAct::MoveKey { name, name_request } => self.replace_key(name, &name_request),
             PartnerAct::MoveRemoval { name } => {
                 self.check_only_partner(&name)?;
                 Ok(Change::Remove { name })
@@ -297,8 +297,8 @@ impl<'a> Context<'a> {
         Ok(Change::Sponsor { name, sponsor })
     }
 
-    fn replace_key(&self, name: String, consent: &Consent) -> Result<Change, Refused> {
-        let key = consent.key;
+    fn replace_key(&self, name: String, name_request: &NameRequest) -> Result<Change, Refused> {
+        let key = name_request.key;
         self.check_only_partner(&name)?;
 
         // The new key receives the partner's private fields as one of its clients.
@@ -307,8 +307,11 @@ impl<'a> Context<'a> {
             return Err(Refusal::KeyUsed.into());
         }
 
-        let statement = Consent::statement(&self.register.chain, KEY_CONSENT, &name);
-        if !self.verifier.is_valid(&key, &statement, &consent.signature) {
+        let statement = NameRequest::statement(&self.register.chain, KEY_REQUEST, &name);
+        if !self
+            .verifier
+            .is_valid(&key, &statement, &name_request.signature)
+        {
             return Err(ClientRefusal::NoConsent.into());
         }
         Ok(Change::ReplaceKey { name, key })

@@ -304,9 +304,10 @@ fn a_limit_stays_with_its_name_and_is_never_dropped_to_make_room() {
     assert_eq!(act(&mut land, 0, &limit("c1", &["a/"])), 0);
     assert_eq!(act(&mut land, 1, &limit("audit", &["a/"])), 0);
     for key in [60, 61] {
-        let consent = Consent::make(land.register.chain(), "founder-0", "audit", &secret(key));
+        let name_request =
+            NameRequest::make(land.register.chain(), "founder-0", "audit", &secret(key));
         assert_eq!(
-            act(&mut land, 0, &Act::ListClient("audit".into(), consent)),
+            act(&mut land, 0, &Act::ListClient("audit".into(), name_request)),
             0
         );
         land.register = reread(&land.register).expect("its own rows");

@@ -55,8 +55,8 @@ fn act(land: &mut Land, by: &SecretKey, act: &Act) -> u16 {
 
 fn list(land: &mut Land, by: &SecretKey, called: &str, client: &SecretKey) -> u16 {
     let member = name(land, by).unwrap_or_default();
-    let consent = Consent::make(land.register.chain(), &member, called, client);
-    act(land, by, &Act::ListClient(called.into(), consent))
+    let name_request = NameRequest::make(land.register.chain(), &member, called, client);
+    act(land, by, &Act::ListClient(called.into(), name_request))
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn version_1_knows_the_founders_names_and_calls_everybody_else_by_number() {
 }
 
 #[test]
-fn nobody_lists_a_key_that_did_not_consent_or_is_somebody_else() {
+fn nobody_lists_a_key_that_did_not_request_its_name_or_is_somebody_else() {
     let mut land = Land::second(4);
     let (alice, bob, client, chain) = (secret(0), secret(1), secret(50), *land.register.chain());
     for (chain, member, called) in [
@@ -155,11 +155,11 @@ fn nobody_lists_a_key_that_did_not_consent_or_is_somebody_else() {
         (chain, "founder-0", "audit"),
         (Digest::ZERO, "founder-0", "billing"),
     ] {
-        let consent = Consent::make(&chain, member, called, &client);
+        let name_request = NameRequest::make(&chain, member, called, &client);
         let code = act(
             &mut land,
             &alice,
-            &Act::ListClient("billing".into(), consent),
+            &Act::ListClient("billing".into(), name_request),
         );
         assert_eq!(code, ClientRefusal::NoConsent.code());
     }
@@ -358,13 +358,13 @@ fn names_and_ballots_are_in_the_digest_and_a_row_that_is_cut_or_longer_is_refuse
 }
 
 #[test]
-fn acts_and_consent_have_the_bytes_that_the_page_gives() {
-    let consent = Consent {
+fn acts_and_name_requests_have_the_bytes_that_the_page_gives() {
+    let name_request = NameRequest {
         key: PublicKey(Digest([7; 32])),
         signature: Signature([8; 64]),
     };
     let listed = [&[0, 19, 1, 0, 0, 0, b'a'][..], &[7; 32], &[8; 64]].concat();
-    assert_eq!(Act::ListClient("a".into(), consent).to_bytes(), listed);
+    assert_eq!(Act::ListClient("a".into(), name_request).to_bytes(), listed);
     assert_eq!(
         Act::StrikeClient("a".into()).to_bytes(),
         b"\0\x14\x01\0\0\0a"
@@ -373,7 +373,7 @@ fn acts_and_consent_have_the_bytes_that_the_page_gives() {
         Act::MoveApplication("a".into()).to_bytes(),
         b"\0\x15\x01\0\0\0a"
     );
-    let statement = Consent::statement(&Digest([9; 32]), "m", "c");
+    let statement = NameRequest::statement(&Digest([9; 32]), "m", "c");
     let by_hand = [
         &b"consort/client\0\0\x01"[..],
         &[9; 32],
@@ -402,9 +402,9 @@ proptest! {
         text in "[a-z]{1,64}",
         changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..3),
     ) {
-        let consent = Consent::make(&Digest::ZERO, "m", &text, &secret(1));
+        let name_request = NameRequest::make(&Digest::ZERO, "m", &text, &secret(1));
         let acts = [
-            Act::ListClient(text.clone(), consent),
+            Act::ListClient(text.clone(), name_request),
             Act::StrikeClient(text.clone()),
             Act::MoveApplication(text.into()),
         ];

@@ -61,8 +61,12 @@ fn join(land: &mut Land, name: &str, key: u16) -> Result<(), Refusal> {
 }
 
 fn list(land: &mut Land, client: &str, key: u16) -> Result<(), Refusal> {
-    let consent = Consent::make(land.register.chain(), "h", client, &secret(key));
-    run(land, H, &Act::ListClient(client.into(), consent).to_bytes())
+    let name_request = NameRequest::make(land.register.chain(), "h", client, &secret(key));
+    run(
+        land,
+        H,
+        &Act::ListClient(client.into(), name_request).to_bytes(),
+    )
 }
 
 fn name(land: &Land, key: u16) -> Option<String> {
@@ -220,16 +224,25 @@ fn an_invitation_gives_no_name_or_key_that_is_another_companys() {
 fn a_partners_key_changes_only_by_its_own_signature_or_by_a_ballot() {
     let mut land = with_partner();
     let chain = *land.register.chain();
-    let consent = |key| PartnerAct::key_consent(&chain, "h", &secret(key));
+    let name_request = |key| PartnerAct::key_request(&chain, "h", &secret(key));
     let own = |key| PartnerAct::ReplaceKey {
-        consent: consent(key),
+        name_request: name_request(key),
     };
 
     for stranger in [0, 21] {
         assert!(act(&mut land, stranger, own(40)).is_err());
     }
-    let of_client = Consent::make(&chain, "founder-0", "h", &secret(40));
-    assert!(act(&mut land, H, PartnerAct::ReplaceKey { consent: of_client }).is_err());
+    let of_client = NameRequest::make(&chain, "founder-0", "h", &secret(40));
+    assert!(
+        act(
+            &mut land,
+            H,
+            PartnerAct::ReplaceKey {
+                name_request: of_client
+            }
+        )
+        .is_err()
+    );
     for used in [H, 0] {
         assert_eq!(act(&mut land, H, own(used)), Err(Refusal::KeyUsed));
     }
@@ -240,7 +253,7 @@ fn a_partners_key_changes_only_by_its_own_signature_or_by_a_ballot() {
 
     let voted = PartnerAct::MoveKey {
         name: "h".into(),
-        consent: consent(41),
+        name_request: name_request(41),
     };
     for founder in 0..3 {
         assert_eq!(name(&land, 41), None);

@@ -75,8 +75,8 @@ pub async fn replace_identity<H: Handover>(
             let prepared = handover.prepare(&ledger, &old, &old, &new, report).await;
             prepared.map_err(IdentityError::Handover)?;
 
-            let consent = PartnerAct::key_consent(&ledger.chain().await?, &name, &new);
-            submit(&ledger, &old, PartnerAct::ReplaceKey { consent }).await?;
+            let name_request = PartnerAct::key_request(&ledger.chain().await?, &name, &new);
+            submit(&ledger, &old, PartnerAct::ReplaceKey { name_request }).await?;
         }
     }
 

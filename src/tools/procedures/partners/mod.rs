@@ -14,7 +14,7 @@ use consortium_datadir::keys::{self, KeyError};
 use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_datadir::partner::PartnerSettings;
 use consortium_membership::register::{
-    Act, ClientRefusal, Consent, Done, PartnerAct, Refusal, is_signer_name,
+    Act, ClientRefusal, Done, NameRequest, PartnerAct, Refusal, is_signer_name,
 };
 
 pub use self::identity::{IdentityError, Replaced, replace_identity};
@@ -38,7 +38,7 @@ pub enum Error {
     NoPartner { name: String },
     #[error("{signer} is neither the partner nor its new sponsor")]
     Uninvolved { signer: String },
-    #[error("the new key has not consented to this partner's name on this ledger")]
+    #[error("the new key has not requested this partner's name on this ledger")]
     NoConsent,
     #[error("{refusal}")]
     Refused { refusal: Refusal },
@@ -170,20 +170,21 @@ pub async fn suspend(ledger: &Ledger, sponsor: &SecretKey, name: &str) -> Result
     submit(ledger, sponsor, act).await
 }
 
-/// Votes as the members in `dirs` to give `partner`, which has lost its key, the key in `consent`.
+/// Votes as the members in `dirs` to give `partner`, which has lost its key, the key in
+/// `name_request`.
 pub async fn move_key(
     ledger: &Ledger,
     dirs: &[PathBuf],
     partner: &SignerEntry,
-    consent: Consent,
+    name_request: NameRequest,
 ) -> Result<Change, Error> {
-    if partner.key == consent.key {
+    if partner.key == name_request.key {
         let height = partner.since;
         return Ok(Change::InEffect { height });
     }
 
     let name = partner.name.clone();
-    vote(ledger, dirs, PartnerAct::MoveKey { name, consent }).await
+    vote(ledger, dirs, PartnerAct::MoveKey { name, name_request }).await
 }
 
 /// Votes as the members in `dirs` to remove the partner `name`.

@@ -26,7 +26,7 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Verifier};
 use consortium_datadir::member_dir::FileError;
 use consortium_engine_client::{ClientError, Keystore};
-use consortium_membership::register::{Act, Consent};
+use consortium_membership::register::{Act, NameRequest};
 use consortium_util::fs::sync_parent;
 
 use self::plan::Plan;
@@ -46,7 +46,7 @@ pub enum Event<E> {
     Planned {
         is_resumed: bool,
     },
-    /// The name already has the key in the consent.
+    /// The name already has the key in the name request.
     AlreadyReplaced,
     /// The old key was revoked, although it has not prepared the handover.
     GaveUp,
@@ -72,7 +72,7 @@ pub struct Outcome<T> {
 /// Each `name` has the form `MEMBER/CLIENT`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error<E> {
-    #[error("this is not a consent to the name {name} on this ledger")]
+    #[error("this is not a request for the name {name} on this ledger")]
     NoConsent { name: String },
     #[error("there is no client {name}")]
     NoClient { name: String },
@@ -111,7 +111,7 @@ pub struct ReplaceClient<'a, H: Handover> {
     chain: Digest,
     member: Member,
     name: &'a str,
-    given: Option<Consent>,
+    given: Option<NameRequest>,
     local: Vec<LocalKey>,
     plan_path: PathBuf,
     /// The plan that this run follows.
@@ -126,15 +126,15 @@ pub struct ReplaceClient<'a, H: Handover> {
 }
 
 impl<'a, H: Handover> ReplaceClient<'a, H> {
-    /// Prepares to replace the key of the client `name` with that in the consent that is `given`,
-    /// or else with a new key in the keystore.
+    /// Prepares to replace the key of the client `name` with that in the name request that is
+    /// `given`, or else with a new key in the keystore.
     pub async fn new(
         ledger: &'a Ledger,
         home: &'a Home,
         handover: H,
         member: Member,
         name: &'a str,
-        given: Option<Consent>,
+        given: Option<NameRequest>,
         report: Reporter<'_, Event<H::Event>>,
     ) -> Result<Self, Error<H::Error>> {
         let chain = ledger.chain().await?;
@@ -142,9 +142,9 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         let local = home.keys(|error| report(Event::UnreadableKey(error)));
         let full_name = member.full_name(name);
 
-        // The ledger checks the consent too, but that would be too late to keep the old key.
-        let statement = Consent::statement(&chain, &member.name, name);
-        if let Some(Consent { key, signature }) = &given
+        // The ledger checks the name request too, but that would be too late to keep the old key.
+        let statement = NameRequest::statement(&chain, &member.name, name);
+        if let Some(NameRequest { key, signature }) = &given
             && !Verifier::ed25519().is_valid(key, &statement, signature)
         {
             return Err(Error::NoConsent { name: full_name });
@@ -152,7 +152,7 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
 
         let plan_path = Plan::path(keystore, &chain, &full_name).map_err(RequestError::from)?;
         let mut abandoned = Plan::load(&plan_path)?;
-        let given_key = given.map(|consent| consent.key);
+        let given_key = given.map(|name_request| name_request.key);
         let plan = abandoned.take_if(|plan| plan.fits(member.key_of(name), given_key));
         if plan.is_some() {
             report(Event::Planned { is_resumed: true });
@@ -267,7 +267,7 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
             has_temporary_name: temporary.is_some_and(|name| member.key_of(&name).is_some()),
             has_old_secret: self.local(&plan.old).is_some(),
             has_new_secret: self.local(&plan.new).is_some(),
-            has_consent: self.given.is_some(),
+            has_name_request: self.given.is_some(),
             has_scopes: plan.scopes.is_some(),
             has_file: plan.file.is_some(),
             has_failed: false,
@@ -312,12 +312,12 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
 
     async fn name_new_key(&self) -> Result<(), Error<H::Error>> {
         let key = &self.plan().new;
-        let consent = match &self.given {
+        let name_request = match &self.given {
             Some(given) if given.key == *key => *given,
-            _ => Consent::make(&self.chain, &self.member.name, self.name, self.secret(key)),
+            _ => NameRequest::make(&self.chain, &self.member.name, self.name, self.secret(key)),
         };
 
-        let act = Act::ListClient(self.name.into(), consent);
+        let act = Act::ListClient(self.name.into(), name_request);
         self.member.submit(self.ledger, &act, self.name).await?;
         Ok(())
     }
@@ -476,7 +476,7 @@ impl<H: Handover> Procedure for ReplaceClient<'_, H> {
             }
             Step::RepeatHandover => {
                 report(Event::AlreadyReplaced);
-                let key = self.given_key().expect("this step needs a consent");
+                let key = self.given_key().expect("this step needs a name request");
                 let outcome = self.finish_handover(key, report).await?;
                 self.state = Some(State::Finished(Box::new(outcome)));
             }

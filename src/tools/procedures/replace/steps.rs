@@ -21,11 +21,11 @@ pub struct Unplanned {
     /// The client's name, in the form `MEMBER/CLIENT`.
     pub(super) name: String,
     pub(super) is_named: bool,
-    /// The name that the key in the consent already has.
+    /// The name that the key in the name request already has.
     pub(super) other_name: Option<String>,
     /// Something that only the old key can pass on, if one of the two keys is not on this machine.
     pub(super) stranded: Option<Bytes>,
-    /// Whether there is a consent, or a file of the old key that a new key can replace.
+    /// Whether there is a name request, or a file of the old key that a new key can replace.
     pub(super) has_successor: bool,
 }
 
@@ -45,7 +45,7 @@ pub struct Planned {
     pub(super) has_temporary_name: bool,
     pub(super) has_old_secret: bool,
     pub(super) has_new_secret: bool,
-    pub(super) has_consent: bool,
+    pub(super) has_name_request: bool,
     pub(super) has_scopes: bool,
     pub(super) has_file: bool,
     /// Whether this run has failed to prepare the handover.
@@ -56,7 +56,8 @@ pub struct Planned {
 pub enum Step {
     /// Create the new key if there is no consent, and save the plan.
     SavePlan,
-    /// The name already has the consent's key, so only find out the outcome of the handover again.
+    /// The name already has the name request's key, so only find out the outcome of the handover
+    /// again.
     RepeatHandover,
     RemoveOldScopes,
     PrepareHandover,
@@ -112,7 +113,7 @@ fn check<E>(state: &Unplanned) -> Result<(), Error<E>> {
 fn remaining<E>(state: &Planned) -> Result<Vec<Step>, Error<E>> {
     let mut steps = Vec::new();
     if state.holder != Holder::New {
-        if !state.has_consent && !state.has_new_secret {
+        if !state.has_name_request && !state.has_new_secret {
             return Err(Error::NoNewKey);
         }
         if state.holder == Holder::Old && state.has_old_secret && state.has_new_secret {

@@ -76,7 +76,7 @@ fn a_run_takes_only_the_steps_that_are_left() {
         has_temporary_name: true,
         has_old_secret: true,
         has_new_secret: true,
-        has_consent: false,
+        has_name_request: false,
         has_scopes: true,
         has_file: true,
         has_failed: false,
@@ -88,17 +88,17 @@ fn a_run_takes_only_the_steps_that_are_left() {
     let remote = Planned {
         has_temporary_name: false,
         has_new_secret: false,
-        has_consent: true,
+        has_name_request: true,
         has_file: false,
         ..local.clone()
     };
 
-    let consented = [&[RevokeOldKey, NameNewKey, GrantScopes], &ALL[8..]].concat();
+    let requested = [&[RevokeOldKey, NameNewKey, GrantScopes], &ALL[8..]].concat();
     for (state, want) in [
         (local.clone(), &ALL[1..]),
         (held(Holder::Nobody), &ALL[4..]),
         (held(Holder::New), &ALL[6..]),
-        (remote.clone(), &consented),
+        (remote.clone(), &requested),
     ] {
         for (count, step) in want.iter().enumerate() {
             let found = decide(&State::Planned(state.clone()), &want[..count]);
@@ -112,7 +112,7 @@ fn a_run_takes_only_the_steps_that_are_left() {
     });
     assert_decides(decide(&failed, &ALL[1..3]), Ok(Next::Step(GiveUp)));
     let lost = State::Planned(Planned {
-        has_consent: false,
+        has_name_request: false,
         ..remote
     });
     assert_decides(decide(&lost, &[]), Err(Error::NoNewKey));
@@ -129,8 +129,9 @@ async fn an_interrupted_replacement_passes_the_name_to_one_new_key() {
 
     let old = keystore.key("shop").unwrap();
     let before = member().await;
-    let consent = Consent::make(&ledger.chain().await.unwrap(), &before.name, "shop", &old);
-    let act = Act::ListClient("shop".into(), consent);
+    let name_request =
+        NameRequest::make(&ledger.chain().await.unwrap(), &before.name, "shop", &old);
+    let act = Act::ListClient("shop".into(), name_request);
     before.submit(&ledger, &act, "shop").await.unwrap();
 
     let fresh = async |_: &[Step]| {

@@ -1,7 +1,8 @@
 //! Gives a member's clients their old names and limits on a successor.
 //!
-//! A consent is valid on only one ledger, so each key must consent again: here if it is local, and
-//! otherwise on its own machine. The list of former clients alone therefore grants nothing.
+//! A name request is valid on only one ledger, so each key must sign a new one: here if it is
+//! local, and otherwise on its own machine. The list of former clients alone therefore grants
+//! nothing.
 //!
 //! A client is removed from the list once it has its name, so that another run never brings back a
 //! client that has been revoked since.
@@ -13,7 +14,7 @@ use std::time::Duration;
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::PredecessorState;
 use consortium_datadir::member_dir::{self, DirError};
-use consortium_membership::register::{Act, Consent};
+use consortium_membership::register::{Act, NameRequest};
 
 use super::former_clients::{FormerClients, ListError};
 use crate::client_rights::{LimitError, set_limit};
@@ -34,8 +35,8 @@ pub struct Request<'a> {
     pub identity: &'a SecretKey,
     /// The keys on this machine.
     pub local: Vec<SecretKey>,
-    /// The consents of other keys, each with the file that it was read from.
-    pub consents: Vec<(PathBuf, Option<Consent>)>,
+    /// The name requests of other keys, each with the file that it was read from.
+    pub name_requests: Vec<(PathBuf, Option<NameRequest>)>,
     /// The clients that are to get scopes afterwards.
     pub scoped: Vec<String>,
 }
@@ -52,7 +53,7 @@ pub enum Step {
 pub struct Outcome {
     /// The clients that this run has named, as `MEMBER/NAME`.
     pub restored: Vec<String>,
-    /// The clients whose consent is missing, as `MEMBER/NAME`.
+    /// The clients whose name request is missing, as `MEMBER/NAME`.
     pub waiting: Vec<String>,
     /// The keys of all clients that the member has now, by their names without the member.
     pub keys: BTreeMap<String, PublicKey>,
@@ -62,8 +63,8 @@ pub struct Outcome {
 pub enum Error {
     #[error("--may names '{name}', which is not a client of {member}")]
     UnknownName { name: String, member: String },
-    #[error("{} is not the consent of a former client of {member}", path.display())]
-    UnknownConsent { path: PathBuf, member: String },
+    #[error("{} is not the name request of a former client of {member}", path.display())]
+    UnknownNameRequest { path: PathBuf, member: String },
     #[error("{signer}: {source}")]
     Limit {
         signer: String,
@@ -96,7 +97,7 @@ pub struct State {
 pub(super) struct Listed {
     pub(super) name: String,
     pub(super) has_limit: bool,
-    pub(super) has_consent: bool,
+    pub(super) has_name_request: bool,
 }
 
 pub struct RestoreClients<'a> {
@@ -104,8 +105,8 @@ pub struct RestoreClients<'a> {
     member: &'a str,
     identity: &'a SecretKey,
     list: List,
-    /// The consents of the listed clients, by name.
-    consents: BTreeMap<String, Consent>,
+    /// The name requests of the listed clients, by name.
+    name_requests: BTreeMap<String, NameRequest>,
     progress: Outcome,
 }
 
@@ -156,19 +157,20 @@ impl<'a> RestoreClients<'a> {
         }
 
         let mut given = BTreeMap::new();
-        for (path, consent) in request.consents {
+        for (path, name_request) in request.name_requests {
             let mut known = keys.values().chain(former.values());
-            let Some(consent) = consent.filter(|consent| known.any(|key| *key == consent.key))
+            let Some(name_request) =
+                name_request.filter(|name_request| known.any(|key| *key == name_request.key))
             else {
                 let member = member.into();
-                return Err(Error::UnknownConsent { path, member });
+                return Err(Error::UnknownNameRequest { path, member });
             };
-            given.insert(consent.key, consent);
+            given.insert(name_request.key, name_request);
         }
 
-        let consents = former.into_iter().filter_map(|(name, key)| {
+        let name_requests = former.into_iter().filter_map(|(name, key)| {
             let secret = request.local.iter().find(|secret| secret.public() == key);
-            let made = secret.map(|secret| Consent::make(&chain, member, &name, secret));
+            let made = secret.map(|secret| NameRequest::make(&chain, member, &name, secret));
             Some((name, made.or(given.get(&key).copied())?))
         });
         Ok(Self {
@@ -176,7 +178,7 @@ impl<'a> RestoreClients<'a> {
             member,
             identity: request.identity,
             list,
-            consents: consents.collect(),
+            name_requests: name_requests.collect(),
             progress: Outcome {
                 keys,
                 ..Outcome::default()
@@ -185,17 +187,17 @@ impl<'a> RestoreClients<'a> {
     }
 
     async fn name(&mut self, name: &str, signer: String) -> Result<(), Error> {
-        let consent = self.consents[name];
-        let operation = Act::ListClient(name.into(), consent).to_bytes();
+        let name_request = self.name_requests[name];
+        let operation = Act::ListClient(name.into(), name_request).to_bytes();
         let submitted = self.ledger.submit(self.identity.clone(), operation.into());
         let code = submitted.await?.result.ok_or(Error::Unreadable)?.code;
 
         // The transaction of an interrupted run may have executed just before ours.
-        if code != 0 && self.ledger.signers().await?.key_of(&signer) != Some(consent.key) {
+        if code != 0 && self.ledger.signers().await?.key_of(&signer) != Some(name_request.key) {
             return Err(Error::Refused { signer, code });
         }
 
-        self.progress.keys.insert(name.into(), consent.key);
+        self.progress.keys.insert(name.into(), name_request.key);
         self.progress.restored.push(signer);
         Ok(())
     }
@@ -215,7 +217,7 @@ impl Procedure for RestoreClients<'_> {
             Some(Listed {
                 name: name.into(),
                 has_limit: client.limit().is_some(),
-                has_consent: self.consents.contains_key(name),
+                has_name_request: self.name_requests.contains_key(name),
             })
         });
 
@@ -237,12 +239,13 @@ impl Procedure for RestoreClients<'_> {
                 return Ok(Next::Step(Step::RemoveFromList(name)));
             }
 
-            // Set the limit even without a consent, in case the name gets a key in another way.
+            // Set the limit even without a name request, in case the name gets a key in another
+            // way.
             let limit = Step::SetLimit(name.clone());
             if client.has_limit && !history.has_taken(&limit) {
                 return Ok(Next::Step(limit));
             }
-            if client.has_consent {
+            if client.has_name_request {
                 return Ok(Next::Step(Step::Name(name)));
             }
             outcome.waiting.push(format!("{}/{name}", state.member));

@@ -3,7 +3,7 @@
 use consortium_blocks::{GENESIS_VERSION, Parameters, WriteLimit};
 use consortium_datadir::config::{CONFIG_FILE, Config};
 use consortium_engine_client::Api;
-use consortium_membership::register::{Act, Consent};
+use consortium_membership::register::{Act, NameRequest};
 use consortium_offline::{VerifyDir, VerifyError, verify_legacy};
 use consortium_testing::{LIMIT, until_async};
 
@@ -137,7 +137,7 @@ fn the_only_founder_never_gets_the_files_of_another_ledger() {
 
 #[test]
 fn a_client_gets_its_limit_before_its_name_and_then_leaves_the_list() {
-    for (is_named, has_limit, has_consent, want) in [
+    for (is_named, has_limit, has_name_request, want) in [
         (false, true, true, r#"SetLimit("shop")"#),
         (false, true, false, r#"SetLimit("shop")"#),
         (false, false, true, r#"Name("shop")"#),
@@ -153,7 +153,7 @@ fn a_client_gets_its_limit_before_its_name_and_then_leaves_the_list() {
             listed: vec![Listed {
                 name: "shop".into(),
                 has_limit,
-                has_consent,
+                has_name_request,
             }],
             progress,
         };
@@ -176,7 +176,10 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
     let limited = set_limit(&old, identity, "near", Some(WriteLimit::READ_ONLY));
     limited.await.expect("a limit");
     for (name, secret) in [("near", key(1)), ("remote", key(2))] {
-        let act = Act::ListClient(name.into(), Consent::make(&chain, member, name, &secret));
+        let act = Act::ListClient(
+            name.into(),
+            NameRequest::make(&chain, member, name, &secret),
+        );
         let named = old.submit(identity.clone(), act.to_bytes().into()).await;
         assert_eq!(named.expect("a result").result.expect("durable").code, 0);
     }
@@ -245,7 +248,7 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
             member,
             identity,
             local: vec![key(1)],
-            consents: Vec::new(),
+            name_requests: Vec::new(),
             scoped: Vec::new(),
         };
         let list = List::read(dir).expect("a list");

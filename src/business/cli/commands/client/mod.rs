@@ -7,11 +7,11 @@ mod readers;
 use clap::Subcommand;
 use consortium_blocks::Genesis;
 use consortium_business_procedures::agreements::withdraw_orphans;
-use consortium_business_procedures::consent::{AnnounceError, ClientConsent};
 use consortium_business_procedures::handover::{self, HandedOver, Spaces};
+use consortium_business_procedures::name_request::{AnnounceError, ClientNameRequest};
 use consortium_business_procedures::restore::share_private_fields;
 use consortium_business_procedures::survey;
-use consortium_cli::shared::keys::{Aftermath, ConsentLine, Keys};
+use consortium_cli::shared::keys::{Aftermath, Keys, NameRequestLine};
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::say;
@@ -20,7 +20,7 @@ use consortium_cli::shell::terminal;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_datadir::shell_quoting::word;
-use consortium_membership::register::Consent;
+use consortium_membership::register::NameRequest;
 use consortium_procedures::clients::Member;
 use consortium_procedures::handover::Handover;
 use consortium_procedures::home::Home;
@@ -49,7 +49,7 @@ pub(crate) enum ReaderCommand {
 
 impl Keys for Business {
     type ClientCommand = ReaderCommand;
-    type Line = ReaderConsent;
+    type Line = ReaderNameRequest;
     type Event = handover::Event;
     type HandedOver = HandedOver;
     type Error = handover::Error;
@@ -67,7 +67,7 @@ impl Keys for Business {
 
     fn handover(
         home: &Home,
-        line: Option<ReaderConsent>,
+        line: Option<ReaderNameRequest>,
     ) -> impl Handover<Event = Self::Event, Outcome = HandedOver, Error = Self::Error> {
         Spaces::new(home).announcing(line.map(|line| line.0))
     }
@@ -119,30 +119,34 @@ impl Keys for Business {
     }
 }
 
-/// A consent that can also announce the key's reading key.
-pub(crate) struct ReaderConsent(ClientConsent);
+/// A name request that can also announce the key's reading key.
+pub(crate) struct ReaderNameRequest(ClientNameRequest);
 
-impl ConsentLine for ReaderConsent {
+impl NameRequestLine for ReaderNameRequest {
     fn new(
-        consent: Consent,
+        name_request: NameRequest,
         secret: &SecretKey,
         chain: &Digest,
         genesis: Option<&Genesis>,
         height: Height,
     ) -> Self {
-        Self(ClientConsent::with_reading_key(
-            consent, secret, chain, genesis, height,
+        Self(ClientNameRequest::with_reading_key(
+            name_request,
+            secret,
+            chain,
+            genesis,
+            height,
         ))
     }
 
-    fn parse(_: Consent, text: &str) -> Result<Self, String> {
-        ClientConsent::parse(text)
+    fn parse(_: NameRequest, text: &str) -> Result<Self, String> {
+        ClientNameRequest::parse(text)
             .map(Self)
             .map_err(|error| error.to_string())
     }
 
-    fn consent(&self) -> Consent {
-        self.0.consent
+    fn name_request(&self) -> NameRequest {
+        self.0.name_request
     }
 
     fn text(&self) -> String {

@@ -1,7 +1,7 @@
 //! `desk setup`, with which a company gives its desk a name and all that it needs to read.
 
 use clap::Args;
-use consortium_business_procedures::consent::ClientConsent;
+use consortium_business_procedures::name_request::ClientNameRequest;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::{Common, Signing};
 use consortium_cli::shell::output::{Output, say};
@@ -9,7 +9,7 @@ use consortium_cli::shell::signing::client_key;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{packaged, terminal};
 use consortium_desk::setup::{self, Error};
-use consortium_membership::register::{Consent, is_signer_name};
+use consortium_membership::register::{NameRequest, is_signer_name};
 use consortium_procedures::clients::Member;
 use consortium_procedures::scopes::until_serving;
 use serde_json::json;
@@ -42,8 +42,14 @@ impl SetupArgs {
         let member = Member::of(&targets, &identity).await?;
         let keyring = keyring_of(&targets, identity).await?;
 
-        let consent = self.consent(&targets, &member).await?;
-        let set_up = setup::run(&targets, &member, &keyring, &self.client, consent.as_ref());
+        let name_request = self.name_request(&targets, &member).await?;
+        let set_up = setup::run(
+            &targets,
+            &member,
+            &keyring,
+            &self.client,
+            name_request.as_ref(),
+        );
         let missing = Box::pin(set_up).await.map_err(explain)?;
 
         let name = member.full_name(&self.client);
@@ -63,14 +69,14 @@ impl SetupArgs {
     }
 
     /// Returns `None` if the desk has its name, and its key is not on this machine.
-    async fn consent(
+    async fn name_request(
         &self,
         targets: &Targets,
         member: &Member,
-    ) -> Result<Option<ClientConsent>, Failure> {
+    ) -> Result<Option<ClientNameRequest>, Failure> {
         let name = &self.client;
         if let Some(line) = &self.consent {
-            return ClientConsent::parse(line).map(Some).map_err(|error| {
+            return ClientNameRequest::parse(line).map(Some).map_err(|error| {
                 let next = "give the line that `consortium client consent COMPANY/desk --genesis \
                             FILE` prints on the desk's machine";
                 Failure::usage(ErrorName::NoConsent, error, next)
@@ -87,8 +93,8 @@ impl SetupArgs {
         }
 
         let chain = targets.chain().await?;
-        Ok(Some(ClientConsent::with_reading_key(
-            Consent::make(&chain, &member.name, name, &secret),
+        Ok(Some(ClientNameRequest::with_reading_key(
+            NameRequest::make(&chain, &member.name, name, &secret),
             &secret,
             &chain,
             targets.genesis.as_ref(),

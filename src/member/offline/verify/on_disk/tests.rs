@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::{BatchRef, Body, Founder, Genesis, Parameters, Transaction};
 use consortium_crypto::SecretKey;
-use consortium_membership::register::{Act, Charge, Consent};
+use consortium_membership::register::{Act, Charge, NameRequest};
 use consortium_replica::ledger::Ledger;
 use consortium_replica::{Applied, Decided, Execution, Outcome, Verdict};
 
@@ -52,8 +52,8 @@ fn group(ledger: &Ledger, draw: &mut impl FnMut(u64) -> u64) -> Group {
         let operation = match draw(12) {
             0 if who < FOUNDERS => {
                 let (chain, member) = (&ledger.tip().chain, format!("member-{who}"));
-                let consent = Consent::make(chain, &member, &name, &secret(client));
-                Act::ListClient(name, consent).to_bytes()
+                let name_request = NameRequest::make(chain, &member, &name, &secret(client));
+                Act::ListClient(name, name_request).to_bytes()
             }
             1 if who < FOUNDERS => Act::StrikeClient(name).to_bytes(),
             2 => b"postponed".to_vec(),

@@ -1,4 +1,4 @@
-//! A client's consent to its name, which can also carry the announcement of its reading key.
+//! A client's request for its name, which can also carry the announcement of its reading key.
 //!
 //! The ledger accepts a reading key only in a transaction of the key's holder, and only after the
 //! holder has a name. So the holder signs that transaction in advance, and its member passes it on.
@@ -9,7 +9,7 @@
 //! of several consecutive ranges of heights, and the member submits the one that is valid.
 //!
 //! ```text
-//! KEY:SIGNATURE                                    the consent alone
+//! KEY:SIGNATURE                                    the name request alone
 //! KEY:SIGNATURE:FIRST_EXPIRY:SPACING:OFFER         with the reading key
 //! ```
 //!
@@ -31,8 +31,8 @@ use consortium_client::confidential::{first_announcement, is_possible};
 use consortium_client::{Api, AskError};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey, Signature, Verifier, sha256};
-use consortium_membership::register::Consent;
-use consortium_procedures::consent;
+use consortium_membership::register::NameRequest;
+use consortium_procedures::name_request;
 use consortium_records::{Operation, Query};
 use tokio::time::{Instant, sleep};
 
@@ -47,8 +47,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The line that `client consent` prints.
 #[derive(Clone, Debug)]
-pub struct ClientConsent {
-    pub consent: Consent,
+pub struct ClientNameRequest {
+    pub name_request: NameRequest,
     announcement: Option<Announcement>,
 }
 
@@ -65,23 +65,23 @@ struct Offer {
     signatures: Vec<Signature>,
 }
 
-/// The reason why a text is not a consent.
+/// The reason why a text is not a name request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     #[error(transparent)]
-    Consent(#[from] consent::ParseError),
-    #[error("the reading key in the consent is incomplete or damaged")]
+    NameRequest(#[from] name_request::ParseError),
+    #[error("the reading key in the name request is incomplete or damaged")]
     Announcement,
 }
 
 /// The reason why a client still has no reading key.
 #[derive(Debug, thiserror::Error)]
 pub enum AnnounceError {
-    #[error("the consent does not carry it")]
+    #[error("the name request does not carry it")]
     NotCarried,
-    #[error("the consent was made for another height than the ledger's, which is {height}")]
+    #[error("the name request was made for another height than the ledger's, which is {height}")]
     OtherHeight { height: Height },
-    #[error("the client has not signed the reading key in the consent")]
+    #[error("the client has not signed the reading key in the name request")]
     NotSigned,
     #[error("the ledger rejected it: {}", outcome.value)]
     Rejected { outcome: Outcome },
@@ -91,26 +91,26 @@ pub enum AnnounceError {
     Request(#[from] RequestError),
 }
 
-impl ClientConsent {
-    /// Returns a consent that carries no reading key.
-    pub fn alone(consent: Consent) -> Self {
+impl ClientNameRequest {
+    /// Returns a name request that carries no reading key.
+    pub fn alone(name_request: NameRequest) -> Self {
         Self {
-            consent,
+            name_request,
             announcement: None,
         }
     }
 
-    /// Adds the reading key of the holder `secret` to its `consent`, unless `genesis` rules out
-    /// confidential spaces. It can be announced from `height` on.
+    /// Adds the reading key of the holder `secret` to its `name_request`, unless `genesis` rules
+    /// out confidential spaces. It can be announced from `height` on.
     pub fn with_reading_key(
-        consent: Consent,
+        name_request: NameRequest,
         secret: &SecretKey,
         chain: &Digest,
         genesis: Option<&Genesis>,
         height: Height,
     ) -> Self {
         if !is_possible(genesis) {
-            return Self::alone(consent);
+            return Self::alone(name_request);
         }
 
         let (key, signature) = first_announcement(secret);
@@ -130,20 +130,20 @@ impl ClientConsent {
         };
 
         Self {
-            consent,
+            name_request,
             announcement: Some(Announcement { expiries, offer }),
         }
     }
 
     /// Parses a line of either form. It verifies no signature.
     pub fn parse(line: &str) -> Result<Self, ParseError> {
-        let (consent, rest) = consent::parse(line)?;
+        let (name_request, rest) = name_request::parse(line)?;
         let announcement = match rest {
             Some(text) => Some(Announcement::parse(text).ok_or(ParseError::Announcement)?),
             None => None,
         };
         Ok(Self {
-            consent,
+            name_request,
             announcement,
         })
     }
@@ -158,7 +158,7 @@ impl ClientConsent {
     /// Announces the client's reading key, once the client has its name. It succeeds without a
     /// transaction if the client has a reading key, or if the ledger has no confidential spaces.
     pub async fn announce_reading_key(&self, ledger: &Ledger) -> Result<(), AnnounceError> {
-        let client = self.consent.key;
+        let client = self.name_request.key;
         if !has_confidential_spaces(ledger).await? || !lacks_reading_key(ledger, client).await? {
             return Ok(());
         }
@@ -197,9 +197,9 @@ impl ClientConsent {
     }
 }
 
-impl fmt::Display for ClientConsent {
+impl fmt::Display for ClientNameRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&consent::line(&self.consent))?;
+        f.write_str(&name_request::line(&self.name_request))?;
 
         let Some(Announcement { expiries, offer }) = &self.announcement else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Tests of the line with which a client consents to its name.
+//! Tests of the line with which a client requests its name.
 
 use consortium_membership::register::Act;
 
@@ -8,28 +8,31 @@ use crate::testing::{APPLICATION, TestLedger, key};
 
 const CHAIN: Digest = Digest([9; 32]);
 
-fn sample() -> ClientConsent {
-    let consent = Consent::make(&CHAIN, "alice", "shop", &key(1));
-    ClientConsent::with_reading_key(consent, &key(1), &CHAIN, None, Height(0))
+fn sample() -> ClientNameRequest {
+    let name_request = NameRequest::make(&CHAIN, "alice", "shop", &key(1));
+    ClientNameRequest::with_reading_key(name_request, &key(1), &CHAIN, None, Height(0))
 }
 
-fn first_offer(line: &mut ClientConsent) -> &mut Offer {
+fn first_offer(line: &mut ClientNameRequest) -> &mut Offer {
     &mut line.announcement.as_mut().expect("a reading key").offer
 }
 
 #[test]
-fn a_line_begins_with_the_consent_alone_and_both_forms_are_read() {
+fn a_line_begins_with_the_name_request_alone_and_both_forms_are_read() {
     let long = sample().to_string();
-    let short = ClientConsent::alone(sample().consent).to_string();
+    let short = ClientNameRequest::alone(sample().name_request).to_string();
     assert!(long.starts_with(&format!("{short}:")));
     assert!(long.len() < 4_000, "{}", long.len());
 
-    let parse = |line: &str| ClientConsent::parse(line).map(|parsed| parsed.to_string());
+    let parse = |line: &str| ClientNameRequest::parse(line).map(|parsed| parsed.to_string());
     for (line, want) in [
         (&long[..], Ok(long.clone())),
         (&short[..], Ok(short.clone())),
-        ("shop", Err(consent::ParseError::NoKey.into())),
-        (&short[..64], Err(consent::ParseError::NoSignature.into())),
+        ("shop", Err(name_request::ParseError::NoKey.into())),
+        (
+            &short[..64],
+            Err(name_request::ParseError::NoSignature.into()),
+        ),
         (&long[..500], Err(ParseError::Announcement)),
     ] {
         assert_eq!(parse(line), want, "{line}");
@@ -43,7 +46,7 @@ fn a_line_can_carry_only_an_announcement() {
     let put = Operation::Transact(put).to_bytes().expect("it encodes");
     first_offer(&mut line).operation = put.into();
 
-    let parsed = ClientConsent::parse(&line.to_string());
+    let parsed = ClientNameRequest::parse(&line.to_string());
     assert_eq!(parsed.err(), Some(ParseError::Announcement));
 }
 
@@ -75,18 +78,24 @@ async fn a_member_announces_the_holders_reading_key_and_no_other() {
     let member = &ledger.signers().await.expect("a list").signers[0].name;
     let identity = consortium_datadir::keys::identity(&members.dir(0)).expect("its key");
 
-    let consent = Consent::make(&chain, member, "shop", &key(1));
-    let act = Act::ListClient("shop".into(), consent);
+    let name_request = NameRequest::make(&chain, member, "shop", &key(1));
+    let act = Act::ListClient("shop".into(), name_request);
     let named = ledger.records_submit(identity, act.to_bytes().into()).await;
     assert_eq!(named.expect("a result").result.expect("durable").code, 0);
 
     let line = |holder: u8, height: u64| {
-        ClientConsent::with_reading_key(consent, &key(holder), &chain, genesis, Height(height))
+        ClientNameRequest::with_reading_key(
+            name_request,
+            &key(holder),
+            &chain,
+            genesis,
+            Height(height),
+        )
     };
     let mut substituted = line(1, 0);
     first_offer(&mut substituted).operation = first_offer(&mut line(2, 0)).operation.clone();
     for (wrong, want) in [
-        (ClientConsent::alone(consent), "NotCarried"),
+        (ClientNameRequest::alone(name_request), "NotCarried"),
         (line(1, 9_000_000), "OtherHeight"),
         (line(2, 0), "NotSigned"),
         (substituted, "NotSigned"),
@@ -101,7 +110,9 @@ async fn a_member_announces_the_holders_reading_key_and_no_other() {
     }
     let client = ledger.records_client(key(1)).await.expect("a client");
     let page = client
-        .query(consortium_records::Query::ReadingKeys(vec![consent.key]))
+        .query(consortium_records::Query::ReadingKeys(vec![
+            name_request.key,
+        ]))
         .await;
     let shown = page.expect("a page").answer.reading_keys[0].key;
     assert_eq!(shown, first_announcement(&key(1)).0);

@@ -1,14 +1,14 @@
 //! Holds back the tables and columns that the operator has not chosen to share.
 //!
 //! Shared data cannot be taken back, so a migration alone must never disclose more. The operator
-//! consents to all that the first run selects, to whatever `--tables`, `--columns` or a publication
-//! newly lists, and to an item whose code is given in `--widen`. The schemas on the ledger are the
-//! only record of earlier consent, so it survives the loss of the slot and a restore.
+//! allows all that the first run selects, whatever `--tables`, `--columns` or a publication
+//! newly lists, and an item whose code is given in `--widen`. The schemas on the ledger are the
+//! only record of the allowlist, so it survives the loss of the slot and a restore.
 //!
 //! Invariants:
-//! - Consent follows a table's OID and a column's number, so a rename cannot transfer it. Names are
-//!   used only after a restore, and for the replacement of a table that is selected by its name.
-//!   Tested by `renames_and_replacements_do_not_share_what_is_held_back`.
+//! - The allowlist follows a table's OID and a column's number, so a rename cannot transfer it.
+//!   Names are used only after a restore, and for the replacement of a table that is selected by
+//!   its name. Tested by `renames_and_replacements_do_not_share_what_is_held_back`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use super::widening::code_of;
 
 /// What may be shared. The default value allows only what a publication or `--columns` lists.
 #[derive(Default)]
-pub(super) struct Consent {
+pub(super) struct Allowlist {
     owner: String,
     /// The numbers of the columns that may be shared, by the OID of their table.
     numbers: BTreeMap<u32, BTreeSet<i16>>,
@@ -29,7 +29,7 @@ pub(super) struct Consent {
     start: Start,
 }
 
-/// The consent that a command line gives. It covers only what exists when `share` starts.
+/// What a command line allows. It covers only what exists when `share` starts.
 #[derive(Default)]
 struct Start {
     is_first_run: bool,
@@ -63,8 +63,8 @@ pub(super) struct Hold {
     pub(super) code: String,
 }
 
-impl Consent {
-    /// Returns the consent to the `entries` on the ledger, and to what the command line adds.
+impl Allowlist {
+    /// Returns an allowlist with the `entries` on the ledger, and with what the command line adds.
     /// `identity` is that of the source database.
     pub(super) fn at_start(
         plan: &Plan<'_>,
@@ -72,36 +72,36 @@ impl Consent {
         identity: &str,
         is_first_run: bool,
     ) -> Self {
-        let mut consent = Self::default();
-        consent.owner.clone_from(&plan.owner);
-        consent.start.is_first_run = is_first_run;
-        consent.start.codes.clone_from(&plan.widening_codes);
-        consent.start.new_selectors = plan.choice.selectors().to_vec();
+        let mut allowlist = Self::default();
+        allowlist.owner.clone_from(&plan.owner);
+        allowlist.start.is_first_run = is_first_run;
+        allowlist.start.codes.clone_from(&plan.widening_codes);
+        allowlist.start.new_selectors = plan.choice.selectors().to_vec();
 
         for (name, entry) in entries {
             let origin = &entry.origin;
-            let selectors = &mut consent.start.new_selectors;
+            let selectors = &mut allowlist.start.new_selectors;
             selectors.retain(|selector| origin.selector.as_ref() != Some(selector));
 
             // A renamed table also has an entry under its former name, which may have more columns.
             let is_successor = |other: &Entry| other.is_live() && other.origin.oid == origin.oid;
             if entry.is_live() || !entries.values().any(is_successor) {
-                let numbers = consent.numbers.entry(origin.oid).or_default();
+                let numbers = allowlist.numbers.entry(origin.oid).or_default();
                 numbers.extend(&origin.numbers);
             }
 
             let source_name = entry.source_name(name);
             if entry.is_live() && origin.source != identity {
-                consent.start.restored.insert(source_name.clone());
+                allowlist.start.restored.insert(source_name.clone());
             }
             let columns = entry.schema.columns.iter();
             let columns = columns.map(|column| column.name.clone());
-            consent.names.insert(source_name, columns.collect());
+            allowlist.names.insert(source_name, columns.collect());
         }
-        consent
+        allowlist
     }
 
-    /// Returns the consent that remains once the tables at the start have been judged.
+    /// Returns the allowlist that remains once the tables at the start have been judged.
     pub(super) fn after_start(mut self) -> Self {
         self.start = Start::default();
         self

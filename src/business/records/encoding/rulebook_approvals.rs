@@ -1,7 +1,7 @@
 //! Decides whose approvals a rulebook needs. The ledger and the clients that show a plan share it.
 //!
 //! Invariants:
-//! - A change has at least the consents that the operations on spaces would need for it. Enforced
+//! - A change has at least the approvals that the operations on spaces would need for it. Enforced
 //!   by `run_changes`, which executes those operations.
 //! - Every version is approved by f + 1 members, so a correct one has compared its text with the
 //!   spaces that it declares. Tested by `one_member_of_four_cannot_put_a_rulebook_into_effect`.
@@ -34,7 +34,7 @@ pub struct SpaceTransition {
 /// The approvals that a proposal needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct RulebookConsent {
+pub struct NeededApprovals {
     /// The companies that must approve in any case.
     pub required: BTreeSet<String>,
     /// The further companies that must approve, unless n − f members do.
@@ -92,7 +92,7 @@ impl SpaceTransition {
     }
 }
 
-impl RulebookConsent {
+impl NeededApprovals {
     /// Works out whose approvals a proposal needs. `bound` has the members that the rulebook in
     /// effect names. `is_company` holds for the `voters`, and for the companies without a vote.
     pub fn of(
