@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
 
 /// The results of one job or of all jobs.
 #[derive(Default)]
-struct Totals {
+struct Results {
     version: String,
     steps: BTreeMap<&'static str, u64>,
     outcomes: BTreeMap<&'static str, u64>,
@@ -51,27 +51,27 @@ struct Totals {
 
 pub(crate) fn campaign(plan: &Plan, arguments: &Arguments) -> Result<Value, Lacking> {
     let next_seed = AtomicU64::new(arguments.seed);
-    let jobs: Vec<Result<Totals, Lacking>> = std::thread::scope(|scope| {
+    let jobs: Vec<Result<Results, Lacking>> = std::thread::scope(|scope| {
         let start = |_| scope.spawn(|| job(plan, arguments, &next_seed));
         let jobs = Vec::from_iter((0..arguments.jobs.min(arguments.seeds)).map(start));
         let results = jobs.into_iter().map(|job| job.join());
         results.map(|it| it.expect("the job finishes")).collect()
     });
-    let mut totals = Totals::default();
+    let mut results = Results::default();
     for job in jobs {
         let job = job?;
-        add(&mut totals.steps, job.steps);
-        add(&mut totals.outcomes, job.outcomes);
-        totals.failures.extend(job.failures);
-        totals.version = totals.version.max(job.version);
+        add(&mut results.steps, job.steps);
+        add(&mut results.outcomes, job.outcomes);
+        results.failures.extend(job.failures);
+        results.version = results.version.max(job.version);
     }
     let facts = json!({
-        "postgresql": totals.version,
+        "postgresql": results.version,
         "first seed": arguments.seed,
-        "seeds": totals.outcomes,
-        "steps": totals.steps,
+        "seeds": results.outcomes,
+        "steps": results.steps,
     });
-    let violations = Vec::from_iter(totals.failures.into_values());
+    let violations = Vec::from_iter(results.failures.into_values());
     Ok(json!({ "campaign": "table-changes", "facts": facts, "violations": violations }))
 }
 
@@ -82,16 +82,16 @@ fn add(sums: &mut BTreeMap<&'static str, u64>, more: BTreeMap<&'static str, u64>
 }
 
 /// Runs seeds until none is left.
-fn job(plan: &Plan, arguments: &Arguments, next_seed: &AtomicU64) -> Result<Totals, Lacking> {
-    let mut totals = Totals::default();
+fn job(plan: &Plan, arguments: &Arguments, next_seed: &AtomicU64) -> Result<Results, Lacking> {
+    let mut results = Results::default();
     let mut reusable = None;
     loop {
         let seed = next_seed.fetch_add(1, Ordering::Relaxed);
         if seed >= arguments.seed + arguments.seeds {
-            return Ok(totals);
+            return Ok(results);
         }
         let mut site = reusable.take().map_or_else(|| Site::new(plan), Ok)?;
-        totals.version = site.source.run("SHOW server_version");
+        results.version = site.source.run("SHOW server_version");
         let (start, mut record) = (Instant::now(), Record::default());
         let run = || Trial::new(&mut site, &mut record, seed).run(arguments.steps);
         let result = catch_unwind(AssertUnwindSafe(run));
@@ -103,11 +103,11 @@ fn job(plan: &Plan, arguments: &Arguments, next_seed: &AtomicU64) -> Result<Tota
             Err(failure) => {
                 let folder = site.keep_evidence(&record.transcript, failure.details());
                 line += &format!(", see {}", folder.join("failure.txt").display());
-                totals.failures.insert(seed, line.clone());
+                results.failures.insert(seed, line.clone());
             }
         }
         eprintln!("{line}");
-        *totals.outcomes.entry(outcome).or_default() += 1;
-        add(&mut totals.steps, record.counts);
+        *results.outcomes.entry(outcome).or_default() += 1;
+        add(&mut results.steps, record.counts);
     }
 }

@@ -1,4 +1,4 @@
-//! Exact arithmetic on the numbers in records, for filters, sorting and totals.
+//! Exact arithmetic on the numbers in records, for filters, sorting and sums.
 
 use std::fmt;
 

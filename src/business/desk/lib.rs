@@ -47,8 +47,8 @@ mod saved;
 pub mod setup;
 mod spaces;
 mod store;
+mod sums;
 mod tasks;
-mod totals;
 mod writes;
 
 pub use self::access::files::{Files, LINK_LIFETIME, Token};

@@ -4,7 +4,7 @@ use crate::error::{Error, Problem};
 use crate::header::{COLUMNS_MAX, Header};
 use crate::layout::{ColumnLayout, Layout, invalid};
 use crate::notation::find_field;
-use crate::options::{Options, Totals};
+use crate::options::{Options, Subtotals};
 use crate::row::{field_name, tidy};
 
 /// Returns the layout of `options` with their corrections, and with the columns of `header`.
@@ -12,7 +12,7 @@ pub(crate) fn apply(header: &Header, options: &Options) -> Result<Layout, Error>
     let mut layout = options.layout.clone();
     layout.header_row = Some(header.line);
     if let Some(totals) = options.totals {
-        layout.keep_totals = totals == Totals::Keep;
+        layout.keep_totals = totals == Subtotals::Keep;
     }
 
     let separator = header.separator.map(char::from);

@@ -10,11 +10,11 @@ use crate::error::{Doubt, Error, Problem};
 use crate::evidence::Evidence;
 use crate::header::Header;
 use crate::layout::invalid;
-use crate::options::{Options, Totals};
+use crate::options::{Options, Subtotals};
 use crate::row::Row;
 use crate::skip::{Patterns, Skipped, pattern_of};
+use crate::subtotals::{Detector, Verdict};
 use crate::table::Table;
-use crate::totals::{Detector, Verdict};
 
 /// What the rows show, and which of them the user has decided to skip.
 pub(crate) struct Findings {
@@ -187,7 +187,7 @@ fn is_open(column: &Column) -> bool {
 }
 
 fn is_skipped(verdict: Verdict, options: &Options) -> bool {
-    options.totals == Some(Totals::Skip) && verdict == Verdict::Clear
+    options.totals == Some(Subtotals::Skip) && verdict == Verdict::Clear
 }
 
 /// A stated type confirms a cell with several lines.

@@ -44,12 +44,12 @@ mod reader;
 mod record;
 mod row;
 mod skip;
+mod subtotals;
 mod table;
 #[cfg(test)]
 mod tests;
 mod text;
 mod time;
-mod totals;
 mod words;
 mod workbook;
 
@@ -66,7 +66,7 @@ pub use self::json::{comparable, comparable_field, is_same_value};
 pub use self::layout::Layout;
 pub use self::locale::Locale;
 pub use self::notation::{Notation, Word, means};
-pub use self::options::{Options, Totals};
+pub use self::options::{Options, Subtotals};
 pub use self::preview::Preview;
 pub use self::reader::{Entry, Reader};
 pub use self::skip::Skipped;

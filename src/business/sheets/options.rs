@@ -33,7 +33,7 @@ pub struct Options {
     /// The zone of the times that have no offset, unless the layout states it.
     pub utc_offset: Option<Zone>,
     /// What to do with subtotals, in place of the layout's `keep_totals`.
-    pub totals: Option<Totals>,
+    pub totals: Option<Subtotals>,
     /// The memory of the child process that unpacks a workbook. The program's `main` must then
     /// call [`unpack_if_child`](crate::unpack_if_child). With `None`, which is for tests, this
     /// process unpacks it.
@@ -48,7 +48,7 @@ pub struct Options {
 /// What to do with a row that may be a subtotal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Totals {
+pub enum Subtotals {
     /// Report it as a mistake.
     Stop,
     /// Leave it out if it clearly is one, and otherwise report it.

@@ -38,7 +38,7 @@ pub use self::part::{Change, Flaw, Part, PartError, Stamp};
 pub use self::place::{
     NAME_BYTES_MAX, Place, is_table_name, join_key, owner_of, space_of, split_key,
 };
-pub use self::position::{Position, Totals, Unfinished};
+pub use self::position::{Counters, Position, Unfinished};
 pub use self::row::Row;
 pub use self::schema::{Column, REASON_BYTES_MAX, Schema, TABLES_EVER_MAX, TABLES_MAX};
 pub use self::sealed::{OpenedPart, SealedPart, Unopened, decrypt, stored_key_of, with_text_key};

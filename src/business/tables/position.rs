@@ -43,7 +43,7 @@ pub struct Position {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<u32>,
     /// The amount of data that has been shared so far.
-    pub totals: Totals,
+    pub totals: Counters,
 }
 
 /// The progress of a source transaction that is too large for one operation.
@@ -55,9 +55,9 @@ pub struct Unfinished {
     pub changes: u64,
 }
 
-/// Totals that the source reports about itself. They are used to show lag and progress.
+/// Counters that the source reports about itself. They are used to show lag and progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Totals {
+pub struct Counters {
     /// The number of row changes.
     pub rows: u64,
     /// The size of the changed rows' keys and values.

@@ -12,7 +12,7 @@ use super::language::Language;
 use crate::access::view::View;
 use crate::mirror::row::Row;
 use crate::mirror::section::{Matches, SectionRows};
-use crate::totals::{Lacks, Totals};
+use crate::sums::{Lacks, Sums};
 
 /// The rows that meet the conditions of a list, sorted by `column` within each section.
 pub(super) struct Found<'a> {
@@ -23,7 +23,7 @@ pub(super) struct Found<'a> {
     language: Language,
 }
 
-pub(super) type Group = (Option<String>, Totals);
+pub(super) type Group = (Option<String>, Sums);
 
 impl<'a> Found<'a> {
     /// Examines those of `sections` that do not remember this list.
@@ -39,16 +39,16 @@ impl<'a> Found<'a> {
             // The index keeps rows with equal cells in the order of their keys.
             let mut cells = Vec::new();
             let mut undecided = Vec::new();
-            let mut totals = Totals::of([], view.space());
+            let mut sums = Sums::of([], view.space());
             for (row, index) in rows.iter().zip(0..) {
                 match conditions.judge(row) {
                     Verdict::Included => {
                         cells.push((column.sort_cell(view.of(row), &conditions.language), index));
-                        totals.add(row, view.space());
+                        sums.add(row, view.space());
                     }
                     Verdict::Undecided(lack) => {
                         undecided.push((index, lack));
-                        totals.add_doubt(lack, Some(&row.key));
+                        sums.add_doubt(lack, Some(&row.key));
                     }
                     Verdict::Excluded => {}
                 }
@@ -58,7 +58,7 @@ impl<'a> Found<'a> {
             Matches {
                 order,
                 undecided: undecided.into(),
-                totals,
+                sums,
             }
         };
 
@@ -72,12 +72,12 @@ impl<'a> Found<'a> {
         }
     }
 
-    pub(super) fn totals(&self) -> Totals {
-        let mut totals = Totals::of([], self.view.space());
+    pub(super) fn sums(&self) -> Sums {
+        let mut sums = Sums::of([], self.view.space());
         for matches in &self.matches {
-            totals.merge(&matches.totals);
+            sums.merge(&matches.sums);
         }
-        totals
+        sums
     }
 
     /// Returns the page that `selection` asks for. It merges the sections only up to its end.
@@ -114,7 +114,7 @@ impl<'a> Found<'a> {
         page.cloned().collect()
     }
 
-    /// Returns the totals for each value of `column`, and the reasons why some rows are in none of
+    /// Returns the sums for each value of `column`, and the reasons why some rows are in none of
     /// them. The largest group comes first, unless the list is sorted by the same column.
     pub(super) fn groups(&self, column: Column<'_>, sort: &str) -> (Vec<Group>, Lacks) {
         let space = self.view.space();
@@ -144,14 +144,14 @@ impl<'a> Found<'a> {
                     visible = outline;
                 }
 
-                let (_, (_, totals)) = groups.entry(column.cell(visible)).or_insert_with(|| {
+                let (_, (_, sums)) = groups.entry(column.cell(visible)).or_insert_with(|| {
                     let value = column.text(visible).map(Cow::into_owned);
                     let place = column.sort_cell(visible, &self.language);
-                    (place, (value, Totals::of([], space)))
+                    (place, (value, Sums::of([], space)))
                 });
                 match doubt {
-                    Some(lack) => totals.add_doubt(lack, Some(&row.key)),
-                    None => totals.add(row, space),
+                    Some(lack) => sums.add_doubt(lack, Some(&row.key)),
+                    None => sums.add(row, space),
                 }
             }
         }
@@ -162,7 +162,7 @@ impl<'a> Found<'a> {
         } else if sort.strip_prefix('-') == Some(column.name()) {
             groups.sort_by(|(one, _), (other, _)| other.cmp(one));
         } else {
-            groups.sort_by_key(|(_, (_, totals))| Reverse(totals.known_count));
+            groups.sort_by_key(|(_, (_, sums))| Reverse(sums.known_count));
         }
         let groups = groups.into_iter().map(|(_, group)| group);
         (groups.collect(), ungrouped)

@@ -8,7 +8,7 @@ use crate::mirror::row::{Body, Row};
 use crate::mirror::table::Table;
 use crate::problem::{Code, Problem};
 use crate::spaces::short_key;
-use crate::totals::Lacks;
+use crate::sums::Lacks;
 
 impl Gap {
     pub(super) fn new(reason: Lack, message: String) -> Self {

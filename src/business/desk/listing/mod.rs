@@ -1,7 +1,7 @@
 //! Filters, searches, sorts, groups, adds up and exports the rows of one space.
 //!
 //! Comparisons with `_key` select a range of the table. If nothing else is asked for, a page takes
-//! only its own rows and the table's totals. Any other list filters and sorts each section of the
+//! only its own rows and the table's sums. Any other list filters and sorts each section of the
 //! table, unless that section remembers the result, and then merges the sections.
 //!
 //! Invariants:
@@ -38,7 +38,7 @@ use crate::mirror::section::SectionRows;
 use crate::mirror::table::Table;
 use crate::problem::{Code, Problem};
 use crate::spaces::{ActiveRulebook, overlap};
-use crate::totals::{Lacks, Totals};
+use crate::sums::{Lacks, Sums};
 
 pub(crate) const ROWS_DEFAULT: usize = 100;
 const ROWS_MAX: usize = 1000;
@@ -100,7 +100,7 @@ struct Source<'a> {
 /// The result of a selection.
 struct Listed {
     rows: Vec<Arc<Row>>,
-    totals: Totals,
+    sums: Sums,
     groups: Vec<Group>,
     /// Why rows may be old or missing.
     gaps: Vec<Gap>,
@@ -127,24 +127,24 @@ impl Desk {
         listed.gaps.append(&mut listed.group_gaps);
         gaps::refuse(&listed.gaps, "partial-records")?;
 
-        let totals = listed.totals.show(view);
-        let mut left_out = listed.totals.show_partly(view);
-        left_out.retain(|name, _| !totals.contains_key(name));
+        let sums = listed.sums.show(view);
+        let mut left_out = listed.sums.show_partly(view);
+        left_out.retain(|name, _| !sums.contains_key(name));
         let blockers = left_out
             .iter()
             .filter_map(|(name, sum)| Some((name.clone(), sum.key.clone()?)));
 
         let groups = listed.groups.iter().take(GROUPS_MAX);
-        let groups = groups.map(|(value, totals)| api::Group {
+        let groups = groups.map(|(value, sums)| api::Group {
             value: value.clone(),
-            count: totals.count(),
-            totals: totals.show(view),
+            count: sums.count(),
+            totals: sums.show(view),
         });
         Ok(api::Records {
             records: self.show_page(&listed.rows, view),
-            count: listed.totals.count(),
+            count: listed.sums.count(),
             is_complete: true,
-            totals,
+            totals: sums,
             totals_left_out: left_out.keys().cloned().collect(),
             totals_blocked_by: blockers.collect(),
             groups: groups.collect(),
@@ -166,15 +166,15 @@ impl Desk {
         let listed = select_page(source, view, selection)?;
 
         let groups = listed.groups.iter().take(GROUPS_MAX);
-        let groups = groups.map(|(value, totals)| api::PartialGroup {
+        let groups = groups.map(|(value, sums)| api::PartialGroup {
             value: value.clone(),
-            known_count: totals.known_count,
-            known_totals: totals.show_partly(view),
+            known_count: sums.known_count,
+            known_totals: sums.show_partly(view),
         });
         Ok(api::PartialRecords {
             known_records: self.show_page(&listed.rows, view),
-            known_count: listed.totals.known_count,
-            known_totals: listed.totals.show_partly(view),
+            known_count: listed.sums.known_count,
+            known_totals: listed.sums.show_partly(view),
             known_groups: groups.collect(),
             known_groups_count: listed.groups.len(),
             cursor: self.cursor(listed.sequence),
@@ -246,13 +246,13 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
         && table.has_plain_keys();
 
     let rows;
-    let mut totals;
+    let mut sums;
     let mut groups = Vec::new();
     let mut ungrouped = Lacks::new();
     if is_range {
         let in_range = table.rows(conditions.range.clone()).skip(selection.offset);
         rows = Vec::from_iter(in_range.take(selection.limit).cloned());
-        totals = table.totals(&conditions.range, space);
+        sums = table.sums(&conditions.range, space);
         drop(copy);
     } else {
         // A long search must not hold up the task that keeps the copy current.
@@ -274,7 +274,7 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
         };
         let found = Found::in_sections(sections, conditions, column);
         rows = found.page(selection);
-        totals = found.totals();
+        sums = found.sums();
         if let Some(name) = &selection.group_by {
             (groups, ungrouped) = found.groups(Column::named(name, view)?, &selection.sort);
         }
@@ -290,13 +290,13 @@ fn select(source: Source<'_>, view: &View<'_>, selection: &Selection) -> Result<
         }
     }
     for gap in &gaps {
-        totals.add_doubt(gap.reason, None);
+        sums.add_doubt(gap.reason, None);
     }
 
-    gaps.extend(gaps::of_rows(&totals.doubts, space));
+    gaps.extend(gaps::of_rows(&sums.doubts, space));
     Ok(Listed {
         rows,
-        totals,
+        sums,
         groups,
         gaps,
         group_gaps: gaps::of_rows(&ungrouped, space),

@@ -125,9 +125,9 @@ fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
             ("net:gt:1 status:eq:due", Some(1), 1, Some("5")),
         ] {
             let selection = select(filters, "", 0, 9);
-            let totals = find(&table, &selection, &rulebook, view).totals();
-            let shown = totals.show(view).remove("net");
-            let figures = (totals.count(), totals.known_count, shown.as_deref());
+            let sums = find(&table, &selection, &rulebook, view).sums();
+            let shown = sums.show(view).remove("net");
+            let figures = (sums.count(), sums.known_count, shown.as_deref());
             assert_eq!(figures, (count, known_count, sum), "{lack:?} {filters}");
         }
 
@@ -204,7 +204,7 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
             .into_iter()
             .map(|row| row.key.clone());
         assert!(keys.eq(expected.iter().skip(offset).take(150).copied().map(key)));
-        assert_eq!(found.totals().known_count, expected.len());
+        assert_eq!(found.sums().known_count, expected.len());
 
         let mut count = 0;
         for (section, matches) in found.sections.iter().zip(&found.matches) {
@@ -235,13 +235,11 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
         ..select("", "", 0, 1)
     };
     assert_eq!(
-        find(&table, &search, &rulebook, view).totals().known_count,
+        find(&table, &search, &rulebook, view).sums().known_count,
         due.len()
     );
     assert_eq!(
-        find(&table, &search, &rulebook, narrow)
-            .totals()
-            .known_count,
+        find(&table, &search, &rulebook, narrow).sums().known_count,
         0
     );
 }
@@ -370,12 +368,7 @@ fn a_person_sorts_filters_and_searches_by_what_the_page_shows() {
     let all = select("", "", 0, 9);
     let (groups, _) =
         find(&table, &all, &rulebook, view).groups(Column::named("town", view).unwrap(), "");
-    assert!(
-        groups
-            .iter()
-            .map(|(_, totals)| totals.known_count)
-            .eq([2, 1])
-    );
+    assert!(groups.iter().map(|(_, sums)| sums.known_count).eq([2, 1]));
 
     for (sort, towns) in [
         ("town", ["Örebro", "Ystad"]),

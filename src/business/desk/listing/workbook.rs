@@ -18,7 +18,7 @@ use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
 use crate::spaces::{ActiveRulebook, text_of};
-use crate::totals::Lacks;
+use crate::sums::Lacks;
 
 impl Desk {
     /// Returns all rows of `selection` with the fields in `columns`, or with all if it is empty.

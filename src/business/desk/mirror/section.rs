@@ -15,7 +15,7 @@ use consortium_crypto::Digest;
 
 use super::row::Row;
 use crate::api::Lack;
-use crate::totals::Totals;
+use crate::sums::Sums;
 
 /// The number of lists that a section remembers. Each takes two bytes for a matching row.
 const LISTS_MAX: usize = 16;
@@ -33,7 +33,7 @@ pub(crate) struct Matches {
     pub(crate) order: Box<[u16]>,
     /// The indexes of the rows that might match, if the desk had a value that it lacks.
     pub(crate) undecided: Box<[(u16, Lack)]>,
-    pub(crate) totals: Totals,
+    pub(crate) sums: Sums,
 }
 
 impl SectionRows {

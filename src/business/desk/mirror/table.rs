@@ -1,12 +1,12 @@
 //! The rows of one space, in the order of their keys.
 //!
-//! Every page of a list has the totals of all rows that match. So that paging through a space does
+//! Every page of a list has the sums of all rows that match. So that paging through a space does
 //! not add them up again each time, the keys are divided into *sections*, each of which remembers
-//! its totals and its latest lists until one of its rows changes.
+//! its sums and its latest lists until one of its rows changes.
 //!
 //! Invariants:
-//! - The totals of a range equal those of its rows.
-//!   Tested by `the_totals_of_any_range_follow_all_changes`.
+//! - The sums of a range equal those of its rows.
+//!   Tested by `the_sums_of_any_range_follow_all_changes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -19,9 +19,9 @@ use consortium_sheets::Json;
 use super::row::Row;
 use super::section::SectionRows;
 use super::writers::Writers;
-use crate::totals::Totals;
+use crate::sums::Sums;
 
-/// A longer section is split in two. A page adds up the rows of two sections and the totals of all
+/// A longer section is split in two. A page adds up the rows of two sections and the sums of all
 /// others, which is balanced for about 100,000 rows.
 const SECTION_ROWS_MAX: usize = 512;
 
@@ -35,13 +35,13 @@ pub(crate) struct KeyRange {
 #[derive(Default)]
 struct Section {
     rows_count: usize,
-    totals: OnceLock<Totals>,
+    sums: OnceLock<Sums>,
     rows: OnceLock<Arc<SectionRows>>,
 }
 
 impl Section {
     fn forget_results(&mut self) {
-        self.totals.take();
+        self.sums.take();
         self.rows.take();
     }
 }
@@ -95,17 +95,17 @@ impl Table {
         })
     }
 
-    /// Returns the totals of [`Table::rows`]. `space` must be the same in every call.
-    pub(crate) fn totals(&self, range: &KeyRange, space: &Space) -> Totals {
-        let mut totals = Totals::of([], space);
+    /// Returns the sums of [`Table::rows`]. `space` must be the same in every call.
+    pub(crate) fn sums(&self, range: &KeyRange, space: &Space) -> Sums {
+        let mut sums = Sums::of([], space);
         self.visit_sections(range, |wanted, whole| {
-            let add_up = || Totals::of(self.rows(wanted).map(Arc::as_ref), space);
+            let add_up = || Sums::of(self.rows(wanted).map(Arc::as_ref), space);
             match whole {
-                Some(section) => totals.merge(section.totals.get_or_init(add_up)),
-                None => totals.merge(&add_up()),
+                Some(section) => sums.merge(section.sums.get_or_init(add_up)),
+                None => sums.merge(&add_up()),
             }
         });
-        totals
+        sums
     }
 
     /// Returns [`Table::rows`] section by section, so that they can be read without a lock.
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn the_totals_of_any_range_follow_all_changes() {
+    fn the_sums_of_any_range_follow_all_changes() {
         let text = "[spaces.a]\nowner = 'alice'\nfields = { n = 'integer', secret = 'integer' }";
         let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
         let grant = toml::from_str("read = ['*']\nhide = ['a.secret']").unwrap();
@@ -370,14 +370,14 @@ mod tests {
                     from: key(from),
                     until: Some(key(until)),
                 };
-                let totals = table.totals(&range, view.space());
+                let sums = table.sums(&range, view.space());
                 let wanted = model.iter().filter(|(key, _)| (from..until).contains(*key));
                 let values = Vec::from_iter(wanted.map(|(_, value)| *value));
 
-                assert_eq!(totals.count(), Some(values.len()));
+                assert_eq!(sums.count(), Some(values.len()));
                 assert_eq!(table.rows(range).count(), values.len());
                 let sum = values.iter().sum::<usize>().to_string();
-                assert_eq!(totals.show(&view), BTreeMap::from([("n".into(), sum)]));
+                assert_eq!(sums.show(&view), BTreeMap::from([("n".into(), sum)]));
             }
         };
 

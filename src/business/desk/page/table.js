@@ -1,5 +1,5 @@
 // @ts-check
-// Draws the rows of a space, with their groups, totals and selection.
+// Draws the rows of a space, with their groups, sums and selection.
 
 import { el, link, soft, tag } from "../dom.js";
 import { documentsOf } from "./api.js";
@@ -166,10 +166,10 @@ export class Table {
   }
 
   /** Returns a row with the sums that were asked for. @param {Content} label */
-  #totals(label, /** @type {Rows | Group | null} */ totals, look = "") {
+  #sums(label, /** @type {Rows | Group | null} */ rows, look = "") {
     const summed = this.query.sumsOf(this.space);
     const cells = this.columns.map((field) =>
-      el("td", lookOf(field), totals && summed.includes(field) && sumOf(field, totals)),
+      el("td", lookOf(field), rows && summed.includes(field) && sumOf(field, rows)),
     );
     return el(
       "tr",
@@ -203,9 +203,9 @@ export class Table {
     const address = this.query.ofGroup(group.value).address();
     const all = link(address, `Show all ${number(group.known_count)}`);
     return [
-      this.#totals(toggle, group, "group"),
+      this.#sums(toggle, group, "group"),
       ...(rows ?? []).map((row) => this.#row(row)),
-      rows && rows.length < group.known_count && this.#totals(all, null),
+      rows && rows.length < group.known_count && this.#sums(all, null),
     ];
   }
 
@@ -221,8 +221,8 @@ export class Table {
       ? groups.flatMap((group) => this.#group(group, unfolded.get(group.value), isPartial))
       : found.known_records.map((row) => this.#row(row));
     const summed = this.query.sumsOf(this.space);
-    const hasTotals = summed.length > 0 && found.known_count > 0;
-    const foot = hasTotals && el("tfoot", {}, this.#totals(soft("Total"), found));
+    const hasSums = summed.length > 0 && found.known_count > 0;
+    const foot = hasSums && el("tfoot", {}, this.#sums(soft("Total"), found));
     this.element.replaceChildren(
       el("table", {}, el("thead", {}, this.#head()), el("tbody", {}, body), foot),
     );

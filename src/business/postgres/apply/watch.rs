@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use consortium_health::{Reading, Task};
 use consortium_records::{Query, Range, TABLES};
-use consortium_tables::{Position, Totals, split_owner};
+use consortium_tables::{Counters, Position, split_owner};
 use tokio::time::sleep;
 
 use super::Plan;
@@ -22,7 +22,7 @@ use crate::lag::{LOOK_EVERY, Lag, age};
 /// The progress that the writer has committed.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
-    totals: BTreeMap<String, Totals>,
+    totals: BTreeMap<String, Counters>,
     /// Every change that is still waiting to be applied was shared after this time.
     since: Option<SystemTime>,
 }

@@ -60,8 +60,8 @@ pub(super) fn section(
     section
 }
 
-/// Describes the companions that `previous` declares and `rulebook` does not, because their space has
-/// another name or owner, or has no documents any more.
+/// Describes the companions that `previous` declares and `rulebook` does not, because their space
+/// has another name or owner, or has no documents any more.
 pub(super) fn left_out(rulebook: &Rulebook, previous: Option<&Rulebook>) -> Vec<Section> {
     let spaces = previous.map_or(&[][..], Rulebook::spaces).iter();
     let mut sections = Vec::new();

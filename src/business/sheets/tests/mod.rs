@@ -10,7 +10,7 @@ use std::io::Cursor;
 
 use consortium_rulebook::Rulebook;
 
-use crate::{Entry, Layout, Options, Preview, Reader, Totals};
+use crate::{Entry, Layout, Options, Preview, Reader, Subtotals};
 
 const RULEBOOK: &str = "
 edition = 2
@@ -73,8 +73,8 @@ fn options(words: &str) -> Options {
                 let (name, new_name) = pair.split_once('>').expect(pair);
                 options.renamed.push((name.into(), new_name.into()));
             }
-            ("totals", "skip") => options.totals = Some(Totals::Skip),
-            ("totals", "keep") => options.totals = Some(Totals::Keep),
+            ("totals", "skip") => options.totals = Some(Subtotals::Skip),
+            ("totals", "keep") => options.totals = Some(Subtotals::Keep),
             ("like", line) => options.skip_like.push(line.parse().expect(line)),
             ("skip", line) => layout.skip_lines.push(line.parse().expect(line)),
             ("header", line) => layout.header_row = Some(line.parse().expect(line)),

@@ -54,7 +54,7 @@ impl Mail {
         }
     }
 
-    /// Adds the statements to `statements`. A correct peer relays no invalid one, so that ends the work.
+    /// Adds the received statements. A correct peer relays no invalid one, so that ends the work.
     pub(super) fn deliver(&self, statements: &mut StatementSet, roster: &Roster) {
         let lines = String::from_utf8_lossy(self.statements.as_deref().unwrap_or_default());
         for line in lines.lines().take(STATEMENTS_MAX) {

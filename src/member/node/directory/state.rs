@@ -49,7 +49,7 @@ pub(super) struct State {
     /// Whether the member has been level with a working committee since it started.
     has_caught_up: bool,
     admission: Option<Admission>,
-    /// The statements' version, the view and the URL that are in force, unless the roster has changed.
+    /// The statements' version, the view and the URL in force, unless the roster has changed.
     applied: Option<(u64, ViewId, Option<String>)>,
     saved_version: u64,
     /// The earliest time of the next attempt to save the statements.

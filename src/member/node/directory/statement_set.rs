@@ -77,8 +77,8 @@ pub(super) struct StatementSet {
 }
 
 impl StatementSet {
-    /// Restores the [`StatementSet::texts`] that this member saved. It skips damaged statements and those
-    /// of a predecessor ledger. Their issuers were checked when they were added.
+    /// Restores the [`StatementSet::texts`] that this member saved. It skips damaged statements and
+    /// those of a predecessor ledger. Their issuers were checked when they were added.
     pub(super) fn load(chain: Digest, texts: &[String]) -> Self {
         fn valid<T: Statement>(text: &str, chain: &Digest) -> Option<Signed<T>> {
             Signed::of(Unverified::parse(text, chain).ok()?, text).ok()

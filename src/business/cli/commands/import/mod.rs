@@ -18,7 +18,9 @@ use consortium_cli::shell::output::say;
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{lists, packaged};
 use consortium_records::Who;
-use consortium_sheets::{Encoding, Kind, Layout, Locale, Options, Preview, Reader, Totals, Zone};
+use consortium_sheets::{
+    Encoding, Kind, Layout, Locale, Options, Preview, Reader, Subtotals, Zone,
+};
 use consortium_util::text_file;
 use serde::de::DeserializeOwned;
 
@@ -93,8 +95,8 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
     utc_offset: Option<Zone>,
     /// What to do with a row that may be a subtotal [default: stop].
-    #[arg(long, value_parser = one_of::<Totals>(&["stop", "skip", "keep"]))]
-    totals: Option<Totals>,
+    #[arg(long, value_parser = one_of::<Subtotals>(&["stop", "skip", "keep"]))]
+    totals: Option<Subtotals>,
     /// The encoding of the file, such as windows-1252 [default: UTF-8].
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,

@@ -24,11 +24,11 @@ pub(crate) type Lacks = BTreeMap<Lack, Option<Bytes>>;
 
 /// The number of some rows, and the sum of each numeric field.
 #[derive(Clone)]
-pub(crate) struct Totals {
+pub(crate) struct Sums {
     pub(crate) known_count: usize,
     /// Why further rows may belong to these.
     pub(crate) doubts: Lacks,
-    sums: Vec<Sum>,
+    of_fields: Vec<Sum>,
 }
 
 #[derive(Clone)]
@@ -56,27 +56,27 @@ fn number_in(row: &Row, field: &Field) -> Result<Option<Decimal>, Lack> {
     }
 }
 
-impl Totals {
+impl Sums {
     pub(crate) fn of<'a>(rows: impl IntoIterator<Item = &'a Row>, space: &Space) -> Self {
         let empty = Sum {
             known: Some(Decimal::default()),
             has_value: false,
             blocker: None,
         };
-        let mut totals = Self {
+        let mut sums = Self {
             known_count: 0,
             doubts: Lacks::new(),
-            sums: vec![empty; numeric_fields(space).count()],
+            of_fields: vec![empty; numeric_fields(space).count()],
         };
         for row in rows {
-            totals.add(row, space);
+            sums.add(row, space);
         }
-        totals
+        sums
     }
 
     pub(crate) fn add(&mut self, row: &Row, space: &Space) {
         self.known_count += 1;
-        for (sum, field) in self.sums.iter_mut().zip(numeric_fields(space)) {
+        for (sum, field) in self.of_fields.iter_mut().zip(numeric_fields(space)) {
             match number_in(row, field) {
                 Ok(None) => {}
                 Ok(Some(number)) => {
@@ -95,13 +95,13 @@ impl Totals {
         self.doubts.entry(lack).or_insert_with(|| key.cloned());
     }
 
-    /// Adds the totals of other rows of the same space.
+    /// Adds the sums of other rows of the same space.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.known_count += other.known_count;
         for (lack, key) in &other.doubts {
             self.add_doubt(*lack, key.as_ref());
         }
-        for (sum, other) in self.sums.iter_mut().zip(&other.sums) {
+        for (sum, other) in self.of_fields.iter_mut().zip(&other.of_fields) {
             sum.known = sum.known.and_then(|known| known.checked_add(other.known?));
             sum.has_value |= other.has_value;
             if sum.blocker.is_none() {
@@ -129,7 +129,7 @@ impl Totals {
         let doubt = doubt.map(|(lack, key)| (*lack, key.as_ref()));
 
         let mut shown = BTreeMap::new();
-        for (field, sum) in numeric_fields(view.space()).zip(&self.sums) {
+        for (field, sum) in numeric_fields(view.space()).zip(&self.of_fields) {
             if !view.shows(&field.name) {
                 continue;
             }
