@@ -1,6 +1,6 @@
 // The digests that everything else hangs on: of the genesis document, and of a header.
 //
-// Source: docs/reference/formats.md, "Names" and "Proposals and headers".
+// Source: docs/reference/formats.md, "The genesis file" and "Proposals and headers".
 // Holds: every field of a document that is read here is under its digest.
 
 import { bytes, hex, join, part, uint, unhex } from "./bytes.js";
