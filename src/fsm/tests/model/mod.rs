@@ -1,6 +1,6 @@
 //! A model checker over the machines themselves: every state that a committee of four can reach.
 //!
-//! It checks Mod-SMaRt (Sousa and Bessani, 2012; see `docs/internals/decisions.md`) within a
+//! It checks Mod-SMaRt (Sousa and Bessani, 2012; see `docs/internals/protocol.md`) within a
 //! [`Scope`], and returns the number of states or the shortest run that breaks one of these rules:
 //! a seat casts one vote at one place and signs one STOP-DATA for a regency;
 //! one WRITE certificate exists for a height and a regency and one decision for a height; every
