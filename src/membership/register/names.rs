@@ -281,12 +281,20 @@ impl Names {
             return;
         }
 
-        // All partners count as one holder, because a single member can admit many of them.
-        let is_fair = rules.has(Feature::FairAuditTrail);
-        let account = |holder: &Holder| is_fair.then_some(holder.number.min(FIRST_PARTNER_NUMBER));
-        let largest = largest_holders(self.former.values().map(account));
-        let former = self.former.iter();
-        let candidates = former.filter(|(_, holder)| largest.contains(&account(holder)));
+        // The partners of one sponsor count as one holder, because it can admit many of them.
+        let account = |holder: &Holder| {
+            if holder.is_of_partner() {
+                let sponsor = self.partners.sponsors.sponsor_of(&holder.member);
+                return (FIRST_PARTNER_NUMBER, sponsor);
+            }
+            let is_fair = rules.has(Feature::FairAuditTrail);
+            (if is_fair { holder.number } else { 0 }, None)
+        };
+        let accounts = Vec::from_iter(self.former.values().map(account));
+        let largest = largest_holders(accounts.iter());
+
+        let former = self.former.keys().zip(&accounts);
+        let candidates = former.filter(|(_, account)| largest.contains(account));
         let oldest = candidates
             .map(|(at, _)| *at)
             .min_by_key(|(_, until)| *until);

@@ -210,27 +210,35 @@ fn the_audit_trail_is_bounded_however_many_members_come_and_go() {
 }
 
 #[test]
-fn one_members_former_clients_do_not_push_out_anothers() {
-    let mut names = Names::default();
+fn one_members_former_clients_or_partners_do_not_push_out_anothers() {
     let key = |n: usize| land::made_up_key(consortium_crypto::Domain::Map, n as u32);
     let at = |n: usize| Moment {
         height: Height(n as u64),
         index: 0,
     };
-    for n in 0..FORMER_NAMES_MAX + 3 {
-        let holder = Holder {
-            number: u32::from(n > 0),
-            member: "m".into(),
-            client: Some("c".into()),
-            since: at(n),
-        };
-        names.present.insert(key(n), holder);
-        names.end(&key(n), at(n + 1), LedgerRules::new(4, 0));
+
+    for (format, first_number) in [(4, 0), (7, crate::register::partners::FIRST_PARTNER_NUMBER)] {
+        let mut names = Names::default();
+        for n in 0..FORMER_NAMES_MAX + 3 {
+            // In format 7, the second member spreads its keys over many partners.
+            let company = if format == 7 { n } else { n.min(1) };
+            let holder = Holder {
+                number: first_number + company as u32,
+                member: format!("company-{company}"),
+                client: Some("c".into()),
+                since: at(n),
+            };
+            let sponsor = if n == 0 { "first" } else { "second" };
+            Arc::make_mut(&mut names.partners.sponsors).set(&holder.member, sponsor);
+            names.present.insert(key(n), holder);
+            names.end(&key(n), at(n + 1), LedgerRules::new(format, 0));
+        }
+
+        let mut register = Land::fourth(4).register;
+        Arc::make_mut(register.roster.as_mut().expect("names")).names = Arc::new(names);
+        let is_known = [0, 3, 4].map(|n| register.lost_name(&key(n)).is_some());
+        assert_eq!(is_known, [true, false, true], "format {format}");
     }
-    let mut register = Land::fourth(4).register;
-    Arc::make_mut(register.roster.as_mut().expect("names")).names = Arc::new(names);
-    let is_known = [0, 3, 4].map(|n| register.lost_name(&key(n)).is_some());
-    assert_eq!(is_known, [true, false, true]);
 }
 
 fn invitation(address: &str) -> Act {
