@@ -39,7 +39,8 @@ impl FormerKeys {
 pub struct FormerKey {
     /// The public key.
     pub key: PublicKey,
-    /// The height at which it lost the name, or 0 if it had the name on a predecessor ledger.
+    /// The height at which it lost the name, or 0 if that was on a predecessor ledger or is no
+    /// longer known.
     pub until: Height,
 }
 

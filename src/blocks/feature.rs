@@ -93,7 +93,7 @@ pub enum Feature {
     SharedSignatures,
     /// A consent names the digest of a closing's records, none of which an open record may need.
     ExactClosings,
-    /// The table of ids has room for hundreds of millions of ids, and forgets none.
+    /// The table of ids has room for hundreds of millions, and keeps them and their keys for good.
     ManyIds,
     /// A newcomer gets its vote when its member has caught up, instead of when it joins.
     EarnedVotes,

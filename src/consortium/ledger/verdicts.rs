@@ -13,7 +13,7 @@ use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_machine::mutants::{self, Mutant};
 
 use super::super::lookup::Lookup;
-use super::ids::{IdRoom, IdUse, NamedWrite, ReplacedKeys};
+use super::ids::{Fingerprint, IdRoom, IdUse, NamedWrite, ReplacedKeys, owner_fingerprint};
 use super::memory::ClientMemory;
 use super::memory_shares::MemoryRoom;
 use super::{Ledger, Name};
@@ -60,6 +60,8 @@ pub(super) struct Fresh {
     pub(super) id_account: Option<u32>,
     /// The record to keep under the signer's name if the transaction has an id and succeeds.
     pub(super) named_write: Option<NamedWrite>,
+    /// From format 7, the name under which the signer's key is remembered with the id.
+    pub(super) id_owner: Option<Fingerprint>,
 }
 
 /// The decisions for all transactions of a block.
@@ -252,6 +254,7 @@ impl<'a> BlockJudge<'a> {
         let ledger = self.ledger;
         let mut id_account = None;
         let mut named_write = None;
+        let mut id_owner = None;
         if context.is_alone {
             if let Some(record) = ledger.ids.agreed(&name) {
                 let Some(completed) = record.completed(digest) else {
@@ -276,7 +279,12 @@ impl<'a> BlockJudge<'a> {
                 if id_account.is_none() && ledger.rules_in_effect().has(Feature::LastingIds) {
                     return Fate::Busy;
                 }
-                named_write = ledger.named_write(&name.0, &digest);
+
+                if let Some(owner) = ledger.id_owner(&name.0) {
+                    named_write = Some(ledger.named_write(&owner, &name.0, &digest));
+                    let is_for_good = ledger.rules_in_effect().has(Feature::ManyIds);
+                    id_owner = is_for_good.then(|| owner_fingerprint(&owner));
+                }
             }
         }
 
@@ -299,6 +307,7 @@ impl<'a> BlockJudge<'a> {
             operation: transaction.operation,
             id_account,
             named_write,
+            id_owner,
         });
         Fate::Executes
     }

@@ -11,11 +11,15 @@ use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 use consortium_util::Reader;
 
 use super::records::{CHUNK_RECORDS, Fingerprint, IdFile, IdRecord, RECORD_BYTES, Records};
+use super::signers::{IDS_PER_SIGNER, IdSigner, SIGNER_BYTES};
 use crate::ledger::Name;
 
 const WRITE_BYTES: usize = 12;
 /// The size of the longest chunk without named writes, in which every record has its own account.
 const CHUNK_BYTES_MAX: usize = 28 + CHUNK_RECORDS * (8 + RECORD_BYTES);
+
+/// The bit in a chunk's count of named writes that says that signers follow them.
+const HAS_SIGNERS: u16 = 1 << 15;
 
 /// The most inherited keys in a chunk.
 pub(super) const CHUNK_KEYS: usize = 128;
@@ -33,6 +37,9 @@ const INHERITED_ACCOUNT: Account = u32::MAX - 1;
 
 /// Returns a bound on the size of each of `chunks`, which stays the same while they fill.
 pub(crate) fn chunk_bytes_max(chunks: &[Arc<IdChunk>]) -> usize {
+    if chunks.iter().any(|chunk| !chunk.signers.is_empty()) {
+        return CHUNK_BYTES_MAX + 2 + CHUNK_RECORDS * (WRITE_BYTES + SIGNER_BYTES);
+    }
     if chunks.iter().all(|chunk| chunk.writes.is_empty()) {
         return CHUNK_BYTES_MAX;
     }
@@ -44,6 +51,13 @@ pub(super) fn fingerprint((client, sequence): &Name) -> Fingerprint {
     let mut hasher = Hasher::new(Domain::Operation);
     hasher.update(b"name\0").update(client.as_bytes());
     prefix(&hasher.update(&sequence.to_le_bytes()).finish().0)
+}
+
+/// Returns the fingerprint of the full name of a member, a partner or a client.
+pub(in crate::ledger) fn owner_fingerprint(name: &str) -> Fingerprint {
+    let mut hasher = Hasher::new(Domain::Operation);
+    hasher.update(b"owner\0").update(name.as_bytes());
+    prefix(&hasher.finish().0)
 }
 
 fn prefix<const N: usize>(bytes: &[u8]) -> [u8; N] {
@@ -126,6 +140,8 @@ pub struct IdChunk {
     pub(super) records: Records,
     /// There is at most one for each record.
     pub(super) writes: Vec<NamedWrite>,
+    /// The keys whose first id under a name is in this chunk. They stay for good.
+    pub(super) signers: Vec<IdSigner>,
     /// A chunk has either records or keys.
     pub(super) keys: Vec<InheritedKey>,
 }
@@ -139,6 +155,7 @@ impl IdChunk {
             accounts: BTreeMap::new(),
             records: Records::InMemory(Vec::new()),
             writes: Vec::new(),
+            signers: Vec::new(),
             keys: Vec::new(),
         }
     }
@@ -146,6 +163,14 @@ impl IdChunk {
     /// Returns whether its grace period has yet to begin.
     pub(super) fn is_promised(&self) -> bool {
         self.due.is_none_or(|due| due == HELD)
+    }
+
+    /// Iterates over the numbers of ids that accounts pay for. An account can appear repeatedly.
+    pub(super) fn charges(&self) -> impl Iterator<Item = (Account, u64)> {
+        let accounts = self.accounts.iter();
+        let for_records = accounts.map(|(account, count)| (*account, u64::from(*count)));
+        let signers = self.signers.iter();
+        for_records.chain(signers.map(|signer| (signer.account, IDS_PER_SIGNER)))
     }
 
     /// Returns the chunk as a successor ledger inherits it. Heights and members' numbers have no
@@ -160,6 +185,9 @@ impl IdChunk {
             return chunk;
         }
 
+        for signer in &mut chunk.signers {
+            signer.account = INHERITED_ACCOUNT;
+        }
         let records = self.records.read();
         let records = records.iter().map(|record| record.without_height());
         Self {
@@ -189,8 +217,12 @@ impl IdChunk {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
 
+        let mut writes = self.writes.len() as u16;
+        if !self.signers.is_empty() {
+            writes |= HAS_SIGNERS;
+        }
         bytes.extend_from_slice(&(self.accounts.len() as u16).to_le_bytes());
-        bytes.extend_from_slice(&(self.writes.len() as u16).to_le_bytes());
+        bytes.extend_from_slice(&writes.to_le_bytes());
         for (account, count) in &self.accounts {
             bytes.extend_from_slice(&account.to_le_bytes());
             bytes.extend_from_slice(&count.to_le_bytes());
@@ -200,6 +232,13 @@ impl IdChunk {
         for write in &self.writes {
             bytes.extend_from_slice(&write.content);
             bytes.extend_from_slice(&write.key);
+        }
+
+        if !self.signers.is_empty() {
+            bytes.extend_from_slice(&(self.signers.len() as u16).to_le_bytes());
+            for signer in &self.signers {
+                signer.write(&mut bytes);
+            }
         }
 
         if self.records.is_empty() {
@@ -225,7 +264,9 @@ impl IdChunk {
         chunk.due = Some(Height(reader.u64().ok()?)).filter(|due| due.0 > 0);
 
         let accounts = u16::from_le_bytes(reader.array().ok()?);
-        let writes = usize::from(u16::from_le_bytes(reader.array().ok()?));
+        let writes = u16::from_le_bytes(reader.array().ok()?);
+        let has_signers = writes & HAS_SIGNERS != 0;
+        let writes = usize::from(writes & !HAS_SIGNERS);
 
         let mut total = 0;
         for _ in 0..accounts {
@@ -255,6 +296,16 @@ impl IdChunk {
                 content: reader.array().ok()?,
                 key: reader.array().ok()?,
             });
+        }
+
+        if has_signers {
+            let count = usize::from(u16::from_le_bytes(reader.array().ok()?));
+            if !(1..=total).contains(&count) {
+                return None;
+            }
+            for _ in 0..count {
+                chunk.signers.push(IdSigner::read(reader)?);
+            }
         }
 
         if total == 0 {

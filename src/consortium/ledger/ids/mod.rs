@@ -15,8 +15,8 @@
 //! records. Earlier formats forget them after a day. A busy ledger has hundreds of millions of ids,
 //! whose `records` are in a file and whose `index` is in memory.
 //!
-//! An id is recorded under its key. The modules `names` and `twins` make it protect the other keys
-//! with the same name too.
+//! An id is recorded under its key. The modules `names`, `signers` and `twins` make it protect the
+//! other keys with the same name too.
 //!
 //! Invariants:
 //! - From format 4, a marked transaction of a key that may write is recorded or does not execute.
@@ -36,6 +36,7 @@ mod index;
 mod names;
 mod records;
 mod room;
+mod signers;
 mod table;
 mod twin_index;
 mod twins;
@@ -48,15 +49,17 @@ use consortium_crypto::Digest;
 use consortium_membership::register::is_own;
 
 pub use self::chunk::IdChunk;
-pub(super) use self::chunk::NamedWrite;
 pub(crate) use self::chunk::chunk_bytes_max;
 use self::chunk::{HELD, fingerprint};
+pub(super) use self::chunk::{NamedWrite, owner_fingerprint};
 pub use self::names::EarlierKey;
 pub(super) use self::names::ReplacedKeys;
+pub(super) use self::records::Fingerprint;
 use self::records::IdRecord;
 pub use self::records::{IdFile, StoredIds};
 pub(super) use self::room::IdRoom;
 pub use self::room::{id_shares, ids_limit};
+use self::signers::IdSigner;
 use self::table::{IdTable, NewId, Retention};
 pub(super) use self::twins::IdUse;
 use super::{Ledger, Name, RestoreError, UnderWay};
@@ -277,6 +280,11 @@ impl Ledger {
                 account,
                 record: IdRecord::new(name, &executed.operation, executed.height, code),
                 write: if code == 0 { fresh.named_write } else { None },
+                signer: fresh.id_owner.map(|owner| IdSigner {
+                    name: owner,
+                    key: fresh.name.0,
+                    account,
+                }),
             })
         });
 

@@ -8,7 +8,8 @@
 //! From format 5, the ledger makes that lookup reliable in two ways. It rejects the further ids of
 //! a *replaced* key, whose name has passed to another key, so an attempt that the lookup did not
 //! find can never take effect. And a successor ledger inherits the keys of all names with its ids.
-//! From format 6, `twins` also stops a retry whose signer has not made that lookup.
+//! From format 6, `twins` also stops a retry whose signer has not made that lookup. From format 7,
+//! `signers` keeps the keys that the register has dropped.
 //!
 //! Invariants:
 //! - From format 5, no transaction of a replaced key reaches the application if it has an id.
@@ -28,8 +29,8 @@ use super::chunk::{CHUNK_KEYS, IdChunk, InheritedKey};
 use crate::contract::Verdict;
 use crate::ledger::Ledger;
 
-/// The most earlier keys that are listed, which is twice as many as the register retains.
-const EARLIER_KEYS_MAX: usize = 8192;
+/// The most earlier keys that are listed. A signer that gets so many refuses to write with an id.
+pub(super) const EARLIER_KEYS_MAX: usize = 8192;
 /// The most earlier keys under which a probe is looked up, because any client can send probes.
 const PROBED_KEYS_MAX: usize = 64;
 
@@ -39,7 +40,8 @@ const PROBED_KEYS_MAX: usize = 64;
 pub struct EarlierKey {
     /// The public key.
     pub key: PublicKey,
-    /// The height at which it lost the name, or 0 if it had the name on a predecessor ledger.
+    /// The height at which it lost the name, or 0 if that was on a predecessor ledger or the
+    /// register has dropped it.
     pub until: Height,
     /// Whether the ledger still promises any key's id from before this one was replaced.
     pub may_have_ids: bool,
@@ -47,6 +49,13 @@ pub struct EarlierKey {
 
 /// The name of a member, and that of its client unless the key is the member's own.
 type SignerName<'a> = (&'a str, Option<&'a str>);
+
+pub(super) fn full_name((member, client): SignerName<'_>) -> String {
+    match client {
+        Some(client) => format!("{member}/{client}"),
+        None => member.to_owned(),
+    }
+}
 
 /// A key that has or had a name, on this ledger or on a predecessor.
 struct Holder<'a> {
@@ -89,7 +98,8 @@ impl Ledger {
                 Some((member, client)) => (member, Some(client)),
                 None => (name.as_str(), None),
             };
-            self.former_holders(|other| other == name)
+            let former = self.former_holders(|other| other == name);
+            self.signers_of(name).chain(former).collect()
         } else {
             self.holders_before_restore(key)
         };
@@ -131,7 +141,25 @@ impl Ledger {
         let name = holders[own].name;
         holders.truncate(own);
         holders.retain(|holder| holder.name == name);
-        holders
+
+        // The signers would include the later keys, if the name has had any.
+        let last = self.former_holders(|other| other == name).pop();
+        let is_last = last.is_some_and(|last| last.key == key)
+            && self.register.key_named(name.0, name.1).is_none();
+        if !is_last {
+            return holders;
+        }
+        self.signers_of(name).chain(holders).collect()
+    }
+
+    /// Iterates over the keys that have used ids under `name` from format 7, oldest first.
+    fn signers_of<'a>(&'a self, name: SignerName<'a>) -> impl Iterator<Item = Holder<'a>> {
+        let keys = self.ids.agreed.signers_of(&full_name(name));
+        keys.iter().map(move |key| Holder {
+            name,
+            key,
+            until: Height(0),
+        })
     }
 
     pub(super) fn inherited_keys(&self) -> impl DoubleEndedIterator<Item = &InheritedKey> {

@@ -23,7 +23,7 @@ pub(super) const RECORD_BYTES: usize = 24;
 
 /// The first 96 bits of the hash of a transaction's name. To block one of a billion predictable ids
 /// of another client, an attacker would have to try about 2^66 names.
-pub(super) type Fingerprint = [u8; 12];
+pub(in crate::ledger) type Fingerprint = [u8; 12];
 
 /// A temporary file for the records of ids.
 pub trait IdFile: Debug + Send + Sync {

@@ -22,10 +22,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 
-use super::chunk::{Account, HELD, IdChunk, InheritedKey, NamedWrite, fingerprint};
+use super::chunk::{
+    Account, HELD, IdChunk, InheritedKey, NamedWrite, fingerprint, owner_fingerprint,
+};
 use super::index::IdIndex;
 use super::records::{CHUNK_RECORDS, Fingerprint, IdFile, IdRecord};
+use super::signers::{IDS_PER_SIGNER, IdSigner, SignerIndex};
 use super::twin_index::TwinIndex;
 use super::{IdChange, IdScope, LIFETIME_US, PROMISED_US};
 use crate::ledger::Name;
@@ -50,6 +54,8 @@ pub(super) struct NewId {
     pub(super) account: Account,
     pub(super) record: IdRecord,
     pub(super) write: Option<NamedWrite>,
+    /// It is added only if the table lacks it.
+    pub(super) signer: Option<IdSigner>,
 }
 
 #[derive(Clone, Debug)]
@@ -58,11 +64,14 @@ pub(super) struct IdTable {
     chunks: VecDeque<Arc<IdChunk>>,
     index: IdIndex,
     twins: TwinIndex,
+    /// Only a table that drops no chunk has signers.
+    signers: SignerIndex,
     /// The chunks of inherited keys.
     key_chunks: VecDeque<Arc<IdChunk>>,
-    /// The number of each account's records that are not due. No count is zero.
+    /// The number of ids for which each account pays in the chunks that are not due.
+    /// No count is zero.
     recent_accounts: BTreeMap<Account, u64>,
-    /// The number of all records of each account. No count is zero.
+    /// The same for all chunks. No count is zero.
     all_accounts: BTreeMap<Account, u64>,
     /// The chunks with a lower number have no named writes. This only saves a search.
     writes_from: u64,
@@ -89,14 +98,14 @@ fn chunk_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> &IdChunk {
 }
 
 fn charge(accounts: &mut BTreeMap<Account, u64>, chunk: &IdChunk) {
-    for (account, count) in &chunk.accounts {
-        *accounts.entry(*account).or_default() += u64::from(*count);
+    for (account, count) in chunk.charges() {
+        *accounts.entry(account).or_default() += count;
     }
 }
 
 fn refund(accounts: &mut BTreeMap<Account, u64>, chunk: &IdChunk) {
-    for (account, count) in &chunk.accounts {
-        *accounts.entry(*account).or_default() -= u64::from(*count);
+    for (account, count) in chunk.charges() {
+        *accounts.entry(account).or_default() -= count;
     }
     accounts.retain(|_, count| *count > 0);
 }
@@ -108,6 +117,7 @@ impl IdTable {
             chunks: VecDeque::new(),
             index: IdIndex::default(),
             twins: TwinIndex::default(),
+            signers: SignerIndex::default(),
             key_chunks: VecDeque::new(),
             recent_accounts: BTreeMap::new(),
             all_accounts: BTreeMap::new(),
@@ -148,6 +158,9 @@ impl IdTable {
             }
             for offset in 0..chunk.writes.len() {
                 table.add_to_twins(position(&chunk, offset));
+            }
+            for signer in &chunk.signers {
+                table.signers.insert(signer);
             }
 
             charge(&mut table.all_accounts, &chunk);
@@ -198,7 +211,12 @@ impl IdTable {
             .flat_map(|chunk| &chunk.keys)
     }
 
-    /// Returns the number of records for which each account pays. A chunk that is due and will be
+    /// Returns the keys that have used ids under `name` from format 7, oldest first.
+    pub(super) fn signers_of(&self, name: &str) -> &[PublicKey] {
+        self.signers.keys_of(&owner_fingerprint(name))
+    }
+
+    /// Returns the number of ids for which each account pays. A chunk that is due and will be
     /// dropped is free, because a quiet ledger can take long to produce the blocks until then.
     pub(super) fn accounts(&self, retention: Retention) -> &BTreeMap<Account, u64> {
         match retention {
@@ -277,6 +295,7 @@ impl IdTable {
             account,
             record,
             write,
+            signer,
         } in records
         {
             if self.find(record.name()).is_some() {
@@ -308,9 +327,20 @@ impl IdTable {
             }
             chunk.last_us = now_us;
 
+            // The block took room only for its ids. If its signers overdraw an account, that gets no
+            // further id, and so no further signer.
+            let mut cost = 1;
+            if let Some(signer) = signer
+                && self.signers.lacks(&signer)
+            {
+                self.signers.insert(&signer);
+                chunk.signers.push(signer);
+                cost += IDS_PER_SIGNER;
+            }
+
             *chunk.accounts.entry(account).or_default() += 1;
-            *self.recent_accounts.entry(account).or_default() += 1;
-            *self.all_accounts.entry(account).or_default() += 1;
+            *self.recent_accounts.entry(account).or_default() += cost;
+            *self.all_accounts.entry(account).or_default() += cost;
             self.add_to_index(record.name(), number);
             if write.is_some() {
                 self.add_to_twins(write_position);

@@ -28,6 +28,7 @@ use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::is_own;
 
 use super::chunk::{IdChunk, NamedWrite};
+use super::names::full_name;
 use super::room::small_limit;
 use super::{ReplacedKeys, grace_blocks, id_step_blocks, is_marked};
 use crate::ledger::Ledger;
@@ -95,18 +96,18 @@ impl Ledger {
         chunks.max_by_key(|chunk| chunk.number)
     }
 
-    /// Returns what is remembered under the name of `key` if `operation` succeeds with an id.
+    /// Returns what is remembered under `owner` if `key` succeeds with `operation` and an id.
     pub(in crate::ledger) fn named_write(
         &self,
+        owner: &str,
         key: &PublicKey,
         operation: &Digest,
-    ) -> Option<NamedWrite> {
-        let owner = self.id_owner(key)?;
+    ) -> NamedWrite {
         let is_crowded = self.ids.agreed.writes() >= small_limit(&self.parameters);
         if is_crowded && self.rules_in_effect().has(Feature::ManyIds) {
-            return Some(NamedWrite::of_any_operation(&owner, key));
+            return NamedWrite::of_any_operation(owner, key);
         }
-        Some(NamedWrite::new(&owner, key, operation))
+        NamedWrite::new(owner, key, operation)
     }
 
     /// Returns whether `key` has become `signer` within the block that is beginning, so that its
@@ -122,7 +123,7 @@ impl Ledger {
 
     /// Returns the name to which the ids of `key` belong. That is its present name or else its last
     /// one, because a key may go on writing after a revocation or a restore.
-    fn id_owner(&self, key: &PublicKey) -> Option<String> {
+    pub(in crate::ledger) fn id_owner(&self, key: &PublicKey) -> Option<String> {
         if !self.rules_in_effect().has(Feature::NamedIds) {
             return None;
         }
@@ -135,9 +136,6 @@ impl Ledger {
 
         let mut inherited = self.inherited_keys();
         let last = inherited.rfind(|inherited| inherited.key == *key)?;
-        Some(match &last.client {
-            Some(client) => format!("{}/{client}", last.member),
-            None => last.member.clone(),
-        })
+        Some(full_name((&last.member, last.client.as_deref())))
     }
 }

@@ -402,10 +402,15 @@ fn a_chunk_has_the_specified_bytes_and_no_other_encoding() {
         &[1, 0, 0, 0, 0, 0, 0, 0],
     ];
     assert_eq!(bytes, expected.concat());
+    assert_only_encoding(&bytes);
+}
+
+/// Checks that no part of a chunk's `bytes` decodes, and that no changed byte is ignored.
+pub(super) fn assert_only_encoding(bytes: &[u8]) {
     for at in 0..bytes.len() {
         assert_eq!(IdChunk::from_bytes(&bytes[..at]), None);
         for value in 0..=u8::MAX {
-            let mut changed = bytes.clone();
+            let mut changed = bytes.to_vec();
             changed[at] = value;
             assert!(IdChunk::from_bytes(&changed).is_none_or(|it| it.to_bytes() == changed));
         }

@@ -2,7 +2,7 @@
 
 use consortium_membership::register::{Act, LimitRefusal, NameRequest};
 
-use super::ids::Run;
+use super::ids::{Run, assert_only_encoding};
 use super::own::secret;
 use super::*;
 
@@ -47,13 +47,13 @@ impl Run {
         self.add(member, key);
     }
 
-    fn earlier(&self, key: u8) -> Vec<u8> {
+    pub(super) fn earlier(&self, key: u8) -> Vec<u8> {
         let number = |earlier: EarlierKey| (0..).find(|n| secret(*n).public() == earlier.key);
         let keys = self.ledger.earlier_keys(&secret(key).public());
         keys.into_iter().filter_map(number).collect()
     }
 
-    fn probe(&self, key: u8, id: u64, operation: &'static str) -> Option<Verdict> {
+    pub(super) fn probe(&self, key: u8, id: u64, operation: &'static str) -> Option<Verdict> {
         let mut probe = self.with_id(key, id, operation);
         probe.transactions[0].expiry = Height(0);
         self.recall(&probe)
@@ -232,13 +232,28 @@ fn a_chunk_of_keys_has_the_specified_bytes_and_no_other_encoding() {
         }
     }
     assert_eq!(bytes[..expected.len()], expected);
+    assert_only_encoding(&bytes);
+}
 
-    for at in 0..bytes.len() {
-        assert_eq!(IdChunk::from_bytes(&bytes[..at]), None);
-        for value in [0, 1, b'a', u8::MAX] {
-            let mut changed = bytes.clone();
-            changed[at] = value;
-            assert!(IdChunk::from_bytes(&changed).is_none_or(|chunk| chunk.to_bytes() == changed));
-        }
-    }
+#[test]
+fn a_signer_has_the_specified_bytes_and_is_added_and_charged_once() {
+    let mut run = after_first_attempt(7);
+    let groups = vec![run.with_id(OLD, 2, "fail"), run.with_id(OLD, 3, "fail")];
+    run.apply(groups);
+    assert_eq!(run.ledger.ids_by_account()["member-0"], 3 + 64);
+
+    let bytes = run.ledger.id_chunks()[0].to_bytes();
+    assert_eq!(bytes[26..28], [1, 0x80]);
+    let expected = [
+        &[1, 0][..],
+        &Digest::of(Domain::Operation, b"owner\0member-0/shop").0[..12],
+        secret(OLD).public().as_bytes(),
+        &[0; 4],
+    ]
+    .concat();
+    assert_eq!(bytes[36 + 3 * 24 + 12..], expected);
+    assert_only_encoding(&bytes);
+
+    let inherited = run.successor().ledger.ids_by_account();
+    assert_eq!(inherited, [("former#keys".to_owned(), 3 + 64)].into());
 }

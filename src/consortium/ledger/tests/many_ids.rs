@@ -11,6 +11,7 @@ use super::signers::through_a_snapshot;
 use super::*;
 
 const FORMAT: u8 = Feature::ManyIds.first_format();
+const ONE_SIGNER_BYTES: usize = 2 + 48;
 
 /// A file that counts the chunks that it holds.
 #[derive(Debug, Default)]
@@ -68,10 +69,14 @@ fn from_format_7_an_account_pays_for_its_ids_for_good() {
         .map(|format| ids_limit(&Parameters::default(), LedgerRules::new(format, 0)));
     assert_eq!(limits, [24_000_000, 384_000_000]);
 
-    for (format, factor) in [(FORMAT - 1, 1), (FORMAT, 16)] {
+    for (format, factor, for_key) in [(FORMAT - 1, 1, 0), (FORMAT, 16, 64)] {
         let mut run = Run::new(format);
-        assert_eq!(run.flood(0, 0), factor * (1_530 + 120));
-        assert_eq!(run.flood(1, 0), factor * 120, "a share stays free");
+        assert_eq!(run.flood(0, 0), factor * (1_530 + 120) - for_key);
+        assert_eq!(
+            run.flood(1, 0),
+            factor * 120 - for_key,
+            "a share stays free"
+        );
         assert_eq!(run.send(0, 0, "x"), "completed");
 
         run.pass(26, 3);
@@ -107,7 +112,8 @@ fn a_ledger_with_its_ids_in_a_file_computes_the_same() {
     assert_eq!(pages.load(Ordering::Relaxed), 5);
     let sizes = in_file.ledger.id_chunks().into_iter();
     let sizes = Vec::from_iter(sizes.map(|chunk| chunk.to_bytes().len() - 36));
-    assert_eq!(sizes[..5], [1_024 * 24; 5], "the named writes are gone");
+    assert_eq!(sizes[0], 1_024 * 24 + ONE_SIGNER_BYTES);
+    assert_eq!(sizes[1..5], [1_024 * 24; 4], "the named writes are gone");
     assert_eq!(in_file.ledger.digest(), in_memory.ledger.digest());
     in_file.restart();
 }
@@ -163,7 +169,8 @@ fn a_crowded_table_still_stops_the_retry_of_a_new_key() {
     let sizes = run.ledger.id_chunks().into_iter();
     let sizes = Vec::from_iter(sizes.map(|chunk| chunk.to_bytes().len() - 36));
     let full = 1_024 * 24;
-    let expected = [1_024, 1_024, 53, 1].map(|writes| full + 12 * writes);
+    let mut expected = [1_024, 1_024, 53, 1].map(|writes| full + 12 * writes);
+    expected[0] += ONE_SIGNER_BYTES;
     assert_eq!(sizes[..4], expected);
 
     run.replace(0, NEW);

@@ -1,18 +1,16 @@
-//! The work of ordinary blocks and lookups does not depend on the number of named keys.
+//! Thousands of named keys slow down no ordinary block or lookup, and hide no id from a retry.
 
 use consortium_crypto::SecretKey;
 use consortium_crypto::internal::simulated_key;
 use consortium_membership::register::{
-    Act, CLIENTS_PER_MEMBER_MAX, NameRequest, Refusal, names_visited_in_thread,
+    Act, CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NameRequest, Refusal, names_visited_in_thread,
 };
 
 use super::ids::Run;
+use super::ids_of_names::{NEW, NEWEST, OLD, after_first_attempt};
 use super::own::{WORLD, secret};
 use super::signers::through_a_snapshot;
 use super::*;
-
-const OLD: u8 = 50;
-const NEW: u8 = 51;
 
 /// Executes `acts` for member 0 in one block, and returns their codes.
 fn perform(run: &mut Run, acts: impl IntoIterator<Item = Act>) -> Vec<u16> {
@@ -74,4 +72,43 @@ fn with_the_most_names_a_block_of_writes_and_a_lookup_visit_none_of_them() {
 
     let restored = through_a_snapshot(&run.genesis, &run.ledger);
     assert_eq!(restored.digest(), run.ledger.digest());
+}
+
+#[test]
+fn from_format_7_a_key_with_ids_stays_listed_when_the_register_drops_it() {
+    let mut run = after_first_attempt(7);
+    run.replace(0, NEW);
+
+    let chain = run.ledger.tip().chain;
+    let name_and_revoke = |number: &usize| {
+        let seed = Digest::of(Domain::Member, &number.to_le_bytes());
+        let key = simulated_key(seed.0, WORLD);
+        let name_request = NameRequest::make(&chain, "member-0", "device", &key);
+        [
+            Act::ListClient("device".into(), name_request),
+            Act::StrikeClient("device".into()),
+        ]
+    };
+    for numbers in Vec::from_iter(0..FORMER_NAMES_MAX).chunks(50) {
+        run.pass(0, 8);
+        let codes = perform(&mut run, numbers.iter().flat_map(name_and_revoke));
+        assert!(codes.iter().all(|code| *code == 0), "{codes:?}");
+    }
+    assert_eq!(run.ledger.register().lost_name(&secret(OLD).public()), None);
+
+    run.pass(26, 1);
+    run.pass(24, 102);
+    run.restart();
+    run.ledger = through_a_snapshot(&run.genesis, &run.ledger);
+    assert_eq!(run.earlier(NEW), [OLD]);
+    assert!(run.ledger.earlier_keys(&secret(NEW).public())[0].may_have_ids);
+    let first = run.probe(NEW, 1, "open");
+    assert!(matches!(first, Some(Verdict::Completed(_))), "{first:?}");
+
+    let mut successor = run.successor();
+    assert_eq!(successor.earlier(NEW), [OLD], "before it is registered");
+    successor.add(0, NEWEST);
+    assert_eq!(successor.send(NEWEST, 2, "pay"), "executed");
+    assert_eq!(successor.earlier(NEWEST), [NEW, OLD]);
+    assert!(!successor.earlier(NEW).contains(&NEWEST));
 }

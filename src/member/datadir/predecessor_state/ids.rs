@@ -9,6 +9,8 @@ use consortium_replica::ledger::IdChunk;
 use super::file::require;
 
 const HEAD: &[u8] = b"consortium ids 1\n";
+/// A chunk is far shorter than this limit, which only protects against a damaged length.
+const CHUNK_BYTES_MAX: u32 = 1 << 20;
 
 /// The inherited chunks of ids, in ascending order.
 pub(super) type Ids = Vec<Arc<IdChunk>>;
@@ -22,8 +24,8 @@ pub(super) fn read(input: &mut impl BufRead) -> io::Result<Ids> {
     input.consume(HEAD.len());
 
     for _ in 0..number(input)? {
-        // A chunk is far shorter than this limit, which only protects against a damaged length.
-        let length = u16::try_from(number(input)?).unwrap_or(0);
+        let length = number(input)?;
+        require(length <= CHUNK_BYTES_MAX)?;
         let chunk = IdChunk::from_bytes(&bytes(input, length)?);
         require(chunk.is_some())?;
         ids.extend(chunk.map(Arc::new));
@@ -33,10 +35,10 @@ pub(super) fn read(input: &mut impl BufRead) -> io::Result<Ids> {
     Ok(ids)
 }
 
-fn bytes(input: &mut impl Read, length: u16) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(length.into());
+fn bytes(input: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(length as usize);
     input.take(length.into()).read_to_end(&mut bytes)?;
-    require(bytes.len() == usize::from(length)).map(|()| bytes)
+    require(bytes.len() == length as usize).map(|()| bytes)
 }
 
 fn number(input: &mut impl Read) -> io::Result<u32> {
