@@ -68,8 +68,8 @@ pub(super) struct IdTable {
     signers: SignerIndex,
     /// The chunks of inherited keys.
     key_chunks: VecDeque<Arc<IdChunk>>,
-    /// The number of ids for which each account pays in the chunks that are not due.
-    /// No count is zero.
+    /// The number of ids for which each account pays in the chunks that are not due. No count is
+    /// zero.
     recent_accounts: BTreeMap<Account, u64>,
     /// The same for all chunks. No count is zero.
     all_accounts: BTreeMap<Account, u64>,
@@ -327,8 +327,8 @@ impl IdTable {
             }
             chunk.last_us = now_us;
 
-            // The block took room only for its ids. If its signers overdraw an account, that gets no
-            // further id, and so no further signer.
+            // The block took room only for its ids. If its signers overdraw an account, that gets
+            // no further id, and so no further signer.
             let mut cost = 1;
             if let Some(signer) = signer
                 && self.signers.lacks(&signer)
