@@ -14,7 +14,7 @@ use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::names::Names;
-use super::operation::{Writer, read_text};
+use super::operation::{Writer, read_bool, read_text};
 use super::rows::Fields;
 use super::{Refusal, Register};
 
@@ -64,11 +64,7 @@ impl ShareChange {
             let resource = Resource::ALL.get(usize::from(reader.u8()?));
             let resource = *resource.ok_or(Malformed)?;
             Malformed::unless(shares.keys().all(|earlier| *earlier < resource))?;
-            let share = match reader.u8()? {
-                0 => None,
-                1 => Some(reader.u64()?),
-                _ => return Err(Malformed),
-            };
+            let share = read_bool(reader)?.then(|| reader.u64()).transpose()?;
             shares.insert(resource, share);
         }
 

@@ -47,12 +47,7 @@ impl Roster {
         for (id, ballot) in &self.ballots {
             out.raw(id.as_bytes()).number(ballot.opened.0);
             out.number(ballot.by.into());
-            for side in [&ballot.approvals, &ballot.rejections] {
-                out.number(side.len() as u64);
-                for number in side {
-                    out.number((*number).into());
-                }
-            }
+            out.voters(&ballot.approvals).voters(&ballot.rejections);
         }
 
         if !self.quotas.is_empty() {

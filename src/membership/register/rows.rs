@@ -282,12 +282,7 @@ impl Register {
         for (id, ballot) in &self.ballots {
             out.raw(id.as_bytes()).number(ballot.opened.0);
             out.number(ballot.by.map_or(u64::MAX, u64::from));
-            for side in [&ballot.approvals, &ballot.rejections] {
-                out.number(side.len() as u64);
-                for number in side {
-                    out.number((*number).into());
-                }
-            }
+            out.voters(&ballot.approvals).voters(&ballot.rejections);
         }
 
         out.number(
@@ -470,6 +465,14 @@ impl Fields<'_> {
 
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
         self.number(text.len() as u64).raw(text.as_bytes())
+    }
+
+    pub(super) fn voters(&mut self, numbers: &BTreeSet<u32>) -> &mut Self {
+        self.number(numbers.len() as u64);
+        for number in numbers {
+            self.number((*number).into());
+        }
+        self
     }
 
     fn tags(&mut self, tags: &[String]) -> &mut Self {
