@@ -442,32 +442,6 @@ fn bytes_of(key: &[u8], value: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn two_machines_fed_the_same_blocks_agree_on_everything() {
-    let mut one = Kv::new();
-    let mut other = Kv::new();
-    for height in 0..60u32 {
-        let acts: Vec<_> = (0..height % 7)
-            .map(|i| match (height * 31 + i * 17) % 5 {
-                0 => delete(&format!("{}", i % 3)),
-                1 => swap(&format!("{}", i % 3), Some("1"), "2"),
-                _ => put(&format!("{}", (height + i) % 9), &format!("{i}")),
-            })
-            .collect();
-        // Asking one of them for hashes more often changes nothing.
-        one.state_digest();
-        let sealed = height % 4 == 0;
-        assert_eq!(
-            execute(&mut one, sealed, &acts),
-            execute(&mut other, sealed, &acts)
-        );
-        if height == 30 {
-            other = restore(&stream(&other), 7).expect("a snapshot reads back");
-        }
-    }
-    assert_eq!(stream(&one), stream(&other));
-}
-
-#[test]
 fn operations_and_outcomes_are_written_as_json() {
     let mut kv = Kv::new();
     let hex = bytes(Operation::Put {

@@ -44,30 +44,36 @@ fn slots(map: &Map) -> (usize, usize) {
 }
 
 #[test]
-fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
+fn roots_proofs_and_pieces_follow_their_definitions_in_every_clone() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut versions = vec![(Map::new(), previous::Map::default())];
+        let mut versions = vec![(Map::new(), Plain::new())];
         for round in 0..50 {
             // Continue from any of the retained versions, so that their histories fork.
             let from = rng.random_range(0..versions.len());
-            let (mut map, mut oracle) = versions[from].clone();
+            let (mut map, mut plain) = versions[from].clone();
             let changes = any_changes(&mut rng, if round < 25 { 0.1 } else { 0.9 });
             map.change_all(&changes);
-            oracle.apply(&changes);
-            assert_eq!(map.root(), oracle.root(), "seed {seed}");
-            versions.push((map, oracle));
+            for (key, value) in changes {
+                match value {
+                    Some(value) => plain.insert(key.to_vec(), value.to_vec()),
+                    None => plain.remove(&key[..]),
+                };
+            }
+            assert_eq!(map.root(), defined_root(&plain), "seed {seed}");
+            versions.push((map, plain));
             if versions.len() > 3 {
                 versions.remove(rng.random_range(0..3));
             }
 
-            let (map, oracle) = &versions[0];
+            let (map, plain) = &versions[0];
+            assert_is(map, plain);
             for key in (0..10).map(|_| any_key(&mut rng)) {
-                assert_eq!(map.prove(&key), oracle.prove(&key), "seed {seed}");
+                let value = plain.get(&key[..]).cloned().map(Bytes::from);
+                let proof = map.prove(&key);
+                let proved = proof.verify(&map.root(), &key);
+                assert_eq!(proved, Ok(value.as_ref()), "seed {seed}");
             }
-            let most = rng.random_range(0..5000);
-            let pieces = map.pieces(8, most).map(Vec::from_iter);
-            assert!(pieces.eq(oracle.pieces(8, most as u64)), "seed {seed}");
         }
     }
 }

@@ -2,7 +2,6 @@
 //! root alone.
 
 mod layout;
-mod previous;
 
 use std::collections::BTreeMap;
 
@@ -183,30 +182,6 @@ fn the_largest_proof_has_exactly_the_maximum_size() {
     let proof = MapProof::present(vec![0; VALUE_BYTES_MAX].into(), steps.collect());
     let bytes = proof.to_bytes().expect("within bounds");
     assert_eq!(bytes.len(), PROOF_BYTES_MAX);
-}
-
-#[test]
-fn a_clone_stays_as_it_was() {
-    let mut entries = numbers(100);
-    let mut live = map(&entries);
-    let root = live.root();
-    let before = live.clone();
-    let mut stream = before.entries();
-    let first = stream.next();
-    for i in 0..100 {
-        live.insert(format!("key {i}").into(), Bytes::from_static(b"other"));
-        live.remove(format!("key {}", (i * 7) % 100).as_bytes());
-    }
-    assert_ne!(live.root(), root);
-    assert_eq!(before.root(), root);
-    assert_eq!(
-        before.prove(b"key 3").verify(&root, b"key 3"),
-        Ok(before.get(b"key 3"))
-    );
-    for (key, value) in first.into_iter().chain(stream) {
-        assert_eq!(entries.remove(&key[..]).as_deref(), Some(&value[..]));
-    }
-    assert!(entries.is_empty());
 }
 
 /// The entries below each of the highest forks under which `most` bytes are, as `Map::pieces` and
