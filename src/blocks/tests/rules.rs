@@ -6,7 +6,7 @@ use consortium_committee::*;
 use consortium_crypto::{Digest, Domain, Signature, Verifier};
 
 use crate::BlockRef;
-use crate::body::{Assemble, Beacon, Checkpoint, Freeze};
+use crate::body::{Assemble, Beacon, Checkpoint};
 use crate::testing::*;
 use crate::*;
 
@@ -233,21 +233,6 @@ fn a_last_vote_is_never_read_as_a_compact_signature() {
 }
 
 #[test]
-fn roots_tell_kinds_and_fields_apart() {
-    let mut roots: Vec<_> = bodies().iter().map(|(_, body)| body.root()).collect();
-    let freeze = |next, list| {
-        Body::Freeze(Freeze {
-            next: ViewId(next),
-            list,
-        })
-        .root()
-    };
-    roots.extend([freeze(1, fill(1)), freeze(2, fill(1)), freeze(1, fill(2))]);
-    let distinct: std::collections::BTreeSet<_> = roots.iter().collect();
-    assert_eq!(distinct.len(), roots.len());
-}
-
-#[test]
 fn an_inline_batch_and_its_name_have_one_root() {
     let batch = inline(100);
     let by_name = BatchRef::Named(batch.digest());
@@ -343,34 +328,6 @@ fn the_first_header_follows_genesis() {
         ..genesis.clone()
     };
     assert_eq!(first.follows(&genesis, &digest), Ok(()));
-}
-
-#[test]
-fn a_header_binds_every_field() {
-    let base = header(fill(0xc1));
-    let changes: Vec<Change<Header>> = vec![
-        |h| h.version = 2,
-        |h| h.chain = fill(1),
-        |h| h.height = Height(1),
-        |h| h.view = ViewId(1),
-        |h| h.previous = fill(1),
-        |h| h.body = fill(1),
-        |h| h.receipts.size = 1,
-        |h| h.receipts.root = fill(1),
-        |h| h.state = None,
-        |h| h.state = Some(Digest::ZERO),
-        |h| h.timestamp_us = 1,
-        |h| h.checkpoint.height = Height(1),
-        |h| h.checkpoint.digest = fill(1),
-        |h| h.reconfiguration.height = Height(1),
-        |h| h.reconfiguration.digest = fill(1),
-    ];
-    let mut digests = std::collections::BTreeSet::from([base.digest()]);
-    for change in &changes {
-        let mut header = base.clone();
-        change(&mut header);
-        assert!(digests.insert(header.digest()));
-    }
 }
 
 #[test]

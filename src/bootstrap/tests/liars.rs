@@ -417,55 +417,37 @@ fn replace_snapshot(world: &mut World, ledger: &Ledger) -> Ledger {
 }
 
 #[test]
-fn one_that_boasts_of_a_snapshot_that_is_gone_holds_nobody_to_it() {
-    let ledger = Ledger::with_snapshot(1, 1024, 4 << 10);
-    let (mut world, new) = World::half_way(&ledger);
-    let newer = replace_snapshot(&mut world, &ledger);
-    let old = ledger.snapshots[0].manifest.root();
-    world.twist(0, move |saying| match saying.ask {
-        Ask::Holding(manifest) if *manifest == old => {
-            vec![Message::Answer(Answer::Holding(old, Holding::All))]
+fn one_that_boasts_of_a_snapshot_that_is_gone_or_drips_it_holds_nobody_to_it() {
+    for segments_per_request in [0, 1] {
+        let ledger = Ledger::with_snapshot(1, 1024, 4 << 10);
+        let (mut world, new) = World::half_way(&ledger);
+        let newer = replace_snapshot(&mut world, &ledger);
+        if segments_per_request > 0 {
+            // Four seconds a segment: all of them would take an hour.
+            world.servers[0].pace = 1_000;
         }
-        Ask::Segments(manifest, _) if *manifest == old => Vec::new(),
-        Ask::Steps(..) | Ask::Anchor(..) | Ask::Checkpoint(_) | Ask::Page(..) => {
-            std::mem::take(&mut saying.answers)
-        }
-        Ask::Holding(_) | Ask::Segments(..) | Ask::Blocks(_) | Ask::Batches(_) => {
-            std::mem::take(&mut saying.answers)
-        }
-    });
-    world.finish(120);
-    assert!(is_whole(&world.newcomers[new], &newer));
-}
-
-#[test]
-fn one_that_drips_a_snapshot_that_is_gone_holds_nobody_to_it() {
-    let ledger = Ledger::with_snapshot(1, 1024, 4 << 10);
-    let (mut world, new) = World::half_way(&ledger);
-    let newer = replace_snapshot(&mut world, &ledger);
-    // Four seconds a segment: all of them would take an hour.
-    world.servers[0].pace = 1_000;
-    let (old, kept) = (ledger.snapshots[0].manifest.root(), ledger);
-    world.twist(0, move |saying| match saying.ask {
-        Ask::Holding(manifest) if *manifest == old => {
-            vec![Message::Answer(Answer::Holding(old, Holding::All))]
-        }
-        Ask::Segments(manifest, wanted) if *manifest == old => {
-            let first = wanted.iter().take(1).map(|index| {
-                let bytes = kept.snapshots[0].segments[*index as usize].clone();
-                Message::Answer(Answer::Segment(old, *index, bytes))
-            });
-            first.collect()
-        }
-        Ask::Steps(..) | Ask::Anchor(..) | Ask::Checkpoint(_) | Ask::Page(..) => {
-            std::mem::take(&mut saying.answers)
-        }
-        Ask::Holding(_) | Ask::Segments(..) | Ask::Blocks(_) | Ask::Batches(_) => {
-            std::mem::take(&mut saying.answers)
-        }
-    });
-    world.finish(120);
-    assert!(is_whole(&world.newcomers[new], &newer));
+        let (old, kept) = (ledger.snapshots[0].manifest.root(), ledger);
+        world.twist(0, move |saying| match saying.ask {
+            Ask::Holding(manifest) if *manifest == old => {
+                vec![Message::Answer(Answer::Holding(old, Holding::All))]
+            }
+            Ask::Segments(manifest, wanted) if *manifest == old => {
+                let first = wanted.iter().take(segments_per_request).map(|index| {
+                    let bytes = kept.snapshots[0].segments[*index as usize].clone();
+                    Message::Answer(Answer::Segment(old, *index, bytes))
+                });
+                first.collect()
+            }
+            Ask::Steps(..) | Ask::Anchor(..) | Ask::Checkpoint(_) | Ask::Page(..) => {
+                std::mem::take(&mut saying.answers)
+            }
+            Ask::Holding(_) | Ask::Segments(..) | Ask::Blocks(_) | Ask::Batches(_) => {
+                std::mem::take(&mut saying.answers)
+            }
+        });
+        world.finish(120);
+        assert!(is_whole(&world.newcomers[new], &newer));
+    }
 }
 
 #[test]

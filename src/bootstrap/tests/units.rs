@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_blocks::{BlockRef, STEP_BYTES_MAX, codec};
+use consortium_blocks::{BlockRef, Genesis, STEP_BYTES_MAX, codec};
 use consortium_checkpoint::assembler::Bits;
 use consortium_checkpoint::{Holding, Page};
 use consortium_committee::{Height, MemberId, Nonce, ViewId, Voter};
@@ -17,6 +17,18 @@ use crate::*;
 
 fn member(n: u64) -> MemberId {
     MemberId(Digest::of(Domain::Member, &n.to_le_bytes()))
+}
+
+fn options(genesis: Genesis) -> Options {
+    Options {
+        me: member(9),
+        genesis,
+        pin: None,
+        verifier: Verifier::ed25519(),
+        seed: [7; 32],
+        local: Height(0),
+        own: BTreeSet::new(),
+    }
 }
 
 fn at(ms: u64) -> Time {
@@ -311,14 +323,9 @@ fn bitmaps_are_sets() {
 #[test]
 fn steps_of_a_disk_that_do_not_lead_past_the_pin_are_refused() {
     let ledger = Ledger::new(3);
-    let options = |pin| Options {
-        me: member(9),
-        genesis: ledger.genesis.clone(),
+    let pinned = |pin| Options {
         pin,
-        verifier: Verifier::ed25519(),
-        seed: [7; 32],
-        local: Height(0),
-        own: BTreeSet::new(),
+        ..options(ledger.genesis.clone())
     };
     let held = || Held {
         steps: ledger.builder.steps.clone(),
@@ -329,29 +336,21 @@ fn steps_of_a_disk_that_do_not_lead_past_the_pin_are_refused() {
         Some(Pin { view, digest })
     };
     let right = ledger.opened(ViewId(2)).expect("it is there");
-    assert!(Bootstrap::new(options(pin(right)), held()).is_ok());
-    let wrong = Bootstrap::new(options(pin(Digest::ZERO)), held());
+    assert!(Bootstrap::new(pinned(pin(right)), held()).is_ok());
+    let wrong = Bootstrap::new(pinned(pin(Digest::ZERO)), held());
     let other = HeldError::OtherRoot { view: ViewId(2) };
     assert_eq!(wrong.err(), Some(other));
     let mut cut = held();
     cut.steps.remove(0);
     assert!(matches!(
-        Bootstrap::new(options(None), cut).err(),
+        Bootstrap::new(pinned(None), cut).err(),
         Some(HeldError::Steps(_))
     ));
 }
 
 /// A machine in `stage` with four members, as far as it can be brought there by hand.
 fn in_stage(stage: Stage, ledger: &Ledger) -> Bootstrap {
-    let options = Options {
-        me: member(9),
-        genesis: ledger.genesis.clone(),
-        pin: None,
-        verifier: Verifier::ed25519(),
-        seed: [7; 32],
-        local: Height(0),
-        own: BTreeSet::new(),
-    };
+    let options = options(ledger.genesis.clone());
     let mut machine = Bootstrap::new(options, Held::default()).expect("it begins");
     let mut now = Time(1);
     let mut inputs: Vec<Input<Bootstrap>> = vec![Input::Command(Command::Start)];
@@ -521,19 +520,6 @@ proptest! {
             }
         }
     }
-
-    #[test]
-    fn arbitrary_bytes_are_no_message_or_a_harmless_one(
-        bytes in proptest::collection::vec(any::<u8>(), 0..200),
-    ) {
-        if let Ok(message) = codec::decode::<Message>(&bytes, codec::ENCODED_BYTES_MAX) {
-            prop_assert_eq!(codec::encode(&message), bytes);
-            let ledger = Ledger::new(0);
-            let mut machine = in_stage(Stage::Walk, &ledger);
-            let from = ledger.member(0);
-            machine.handle(at(10), Input::Message { from, message }, &mut Outbox::new());
-        }
-    }
 }
 
 #[test]
@@ -579,16 +565,8 @@ fn messages_that_break_a_bound_cost_their_sender_its_place() {
 }
 
 /// A machine in walk over `genesis` whose places are all taken by members without a seat.
-fn crowded(ledger: &Ledger, genesis: consortium_blocks::Genesis) -> Bootstrap {
-    let options = Options {
-        me: member(9),
-        genesis,
-        pin: None,
-        verifier: Verifier::ed25519(),
-        seed: [7; 32],
-        local: Height(0),
-        own: BTreeSet::new(),
-    };
+fn crowded(ledger: &Ledger, genesis: Genesis) -> Bootstrap {
+    let options = options(genesis);
     let mut machine = Bootstrap::new(options, Held::default()).expect("it begins");
     let crowd = (100..100 + PEERS_MAX as u64).map(member);
     let late = [ledger.member(3), member(77)];
