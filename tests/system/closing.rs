@@ -355,6 +355,38 @@ fn closed_values_can_be_decrypted_and_erased() {
 }
 
 #[test]
+fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
+    let place = &Place::new();
+    let _dev = Dev::start(place, &["--names", "alice,bob"]);
+    let at = |member: &str, line: &str| format!("{line} --dir ledger/{member}");
+    let run = |member: &str, line: &str| place.json(&words(&at(member, line)));
+
+    let rulebook = "edition = 2\n[spaces.bills]\nowner = 'alice'\nwriters = ['bob']\n\
+                    key = '{order}/{number}'\nfields = { order = 'text', number = 'integer' }\n";
+    fs::write(place.path("rulebook.toml"), rulebook).expect("written");
+    for member in ["alice", "bob"] {
+        run(member, "rulebook propose rulebook.toml");
+    }
+    for order in ["HQ", "HQ/2026/01", "HQ/2027/01"] {
+        let bill = json!({"order": order, "number": 1});
+        let write = format!("submit put bills/{order}/1 {bill} --as bob");
+        run("bob", &write);
+    }
+
+    for option in ["--dry-run", "--force", "--vote"] {
+        let close = at("alice", &format!("space close bills/HQ/ {option}"));
+        ends(place, &close, 1, "closing_unsafe: bills/HQ/2026/01/1");
+    }
+
+    // One whole order needs no option, and neither does a consent.
+    let request = run("alice", "space close bills/HQ/2027/01/");
+    assert_eq!(request["awaited"], json!(["bob"]));
+    run("alice", "space close bills/HQ/2026/ --include-nested");
+    let frozen = run("bob", "space close bills/HQ/2026/");
+    assert_eq!(frozen["phase"], "copying");
+}
+
+#[test]
 fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     let place = &Place::new();
     let _dev = Dev::start(place, &["--names", "alice,bob"]);

@@ -142,56 +142,15 @@ impl Compiler<'_> {
         rules
     }
 
-    /// Returns the space that a field of this kind refers to.
-    pub(crate) fn target(&self, kind: &Kind) -> Option<&Space> {
-        let Kind::Reference { space: name } = kind else {
-            return None;
-        };
-        self.spaces.iter().find(|space| space.name == *name)
-    }
-
-    /// Returns each field of the key, with the character that it must not contain.
-    pub(crate) fn key_fields<'a>(
-        &self,
-        space: &'a Space,
-        template: &KeyTemplate,
-    ) -> Vec<(&'a Field, Option<char>)> {
-        let fields = Vec::from_iter(template.fields().filter_map(|name| space.field(name)));
-        assert_eq!(fields.len(), template.parts.len());
-
-        // A reference to a key of several fields contains a separator, so it must be the free one.
-        let is_compound = |field: &&Field| {
-            let key = self.target(&field.kind).and_then(|to| to.key.as_ref());
-            key.is_some_and(|key| key.parts.len() > 1)
-        };
-        let free = fields.iter().position(is_compound);
-
-        // A field that never contains its separator leaves that freedom to the one before it.
-        let needs_freedom = |index: &usize| {
-            let separator = template.separator(*index, 0).unwrap_or_default();
-            let kind = &fields[*index].kind;
-            if let Kind::Choice(choices) = kind {
-                return choices.iter().any(|choice| choice.contains(separator));
-            }
-            let is_name = *kind == Kind::Member && separator == '/';
-            !is_name && !matches!(Form::of(kind), Form::Integer | Form::Date)
-        };
-        let mut last = fields.len() - 1;
-        if space.has_text_in_keys {
-            last = (1..fields.len()).rfind(needs_freedom).unwrap_or(0);
-        }
-        let free = free.unwrap_or(last);
-
-        let separators = (0..fields.len()).map(|index| template.separator(index, free));
-        fields.iter().copied().zip(separators).collect()
-    }
-
     fn key_rules(&self, space: &Space, template: &KeyTemplate) -> Vec<Generated> {
         let mut rules = Vec::new();
         let mut operands = Vec::new();
         let mut start = template.prefix();
         for (part, (field, separator)) in
-            template.parts.iter().zip(self.key_fields(space, template))
+            template
+                .parts
+                .iter()
+                .zip(key_fields(self.spaces, space, template))
         {
             let name = &field.name;
             let value = if Form::of(&field.kind) == Form::Integer {
@@ -246,7 +205,7 @@ impl Compiler<'_> {
             ));
         }
 
-        let target = self.target(&field.kind)?;
+        let target = target(self.spaces, &field.kind)?;
         let prefix = literal(&String::from_utf8_lossy(&target.prefix));
         let exists = format!("after({prefix} + {record}.{}) != null", field.name);
         Some((&target.name, unless_absent(record, field, &exists)))
@@ -274,6 +233,50 @@ impl Compiler<'_> {
             format!("{label} must be one of the values in the rulebook"),
         )
     }
+}
+
+/// Returns the space that a field of this kind refers to.
+pub(crate) fn target<'a>(spaces: &'a [Space], kind: &Kind) -> Option<&'a Space> {
+    let Kind::Reference { space: name } = kind else {
+        return None;
+    };
+    spaces.iter().find(|space| space.name == *name)
+}
+
+/// Returns each field of the key, with the character that it must not contain.
+pub(crate) fn key_fields<'a>(
+    spaces: &[Space],
+    space: &'a Space,
+    template: &KeyTemplate,
+) -> Vec<(&'a Field, Option<char>)> {
+    let fields = Vec::from_iter(template.fields().filter_map(|name| space.field(name)));
+    assert_eq!(fields.len(), template.parts.len());
+
+    // A reference to a key of several fields contains a separator, so it must be the free one.
+    let is_compound = |field: &&Field| {
+        let key = target(spaces, &field.kind).and_then(|to| to.key.as_ref());
+        key.is_some_and(|key| key.parts.len() > 1)
+    };
+    let free = fields.iter().position(is_compound);
+
+    // A field that never contains its separator leaves that freedom to the one before it.
+    let needs_freedom = |index: &usize| {
+        let separator = template.separator(*index, 0).unwrap_or_default();
+        let kind = &fields[*index].kind;
+        if let Kind::Choice(choices) = kind {
+            return choices.iter().any(|choice| choice.contains(separator));
+        }
+        let is_name = *kind == Kind::Member && separator == '/';
+        !is_name && !matches!(Form::of(kind), Form::Integer | Form::Date)
+    };
+    let mut last = fields.len() - 1;
+    if space.has_text_in_keys {
+        last = (1..fields.len()).rfind(needs_freedom).unwrap_or(0);
+    }
+    let free = free.unwrap_or(last);
+
+    let separators = (0..fields.len()).map(|index| template.separator(index, free));
+    fields.iter().copied().zip(separators).collect()
 }
 
 pub(crate) fn is_in_key(space: &Space, field: &Field) -> bool {

@@ -5,7 +5,7 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_records::{Closing, ClosingRequest, Operation, Phase, Who};
 
-use super::{Error, History, Member, Next, Options, Unfinished, is_voted, location_of};
+use super::{Error, History, Member, Nested, Next, Options, Unfinished, is_voted, location_of};
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
@@ -39,6 +39,7 @@ pub struct State {
     pub(super) closing_ballot: Option<OpenBallot>,
     /// Whether the prefix could also cover longer names, as `2026/1` does `2026/10`.
     pub(super) ends_inside_segment: bool,
+    pub(super) nested: Option<Nested>,
 }
 
 /// A ballot that closes the prefix if it passes.
@@ -196,6 +197,12 @@ impl State {
         }
     }
 
+    /// Only the run that begins a closing chooses its prefix.
+    pub(super) fn refuses_nested_records(&self) -> bool {
+        let has_begun = self.closing.is_some() || self.own_request().is_some();
+        !has_begun && !self.options.is_cancellation && !self.options.includes_nested
+    }
+
     pub(super) fn needs_finished_records(&self) -> bool {
         !self.options.is_cancellation && !self.is_decided()
     }
@@ -294,6 +301,9 @@ fn check_prefix<E>(state: &State) -> Result<(), Error<E>> {
     }
     if state.ends_inside_segment {
         return Err(Error::InsideSegment { prefix });
+    }
+    if let Some(record) = state.nested.clone() {
+        return Err(Error::InsideValue { prefix, record });
     }
 
     // A vote ends the requests that it overlaps.

@@ -8,7 +8,7 @@ use consortium_books::{ArchiveQueryError, BookError};
 use consortium_client::{AskError, entries};
 use consortium_records::{FormError, Who};
 
-use super::{MissingValues, OpenBallot, Unfinished};
+use super::{MissingValues, Nested, OpenBallot, Unfinished};
 use crate::ledger::RequestError;
 use crate::rejection::Rejection;
 use crate::votes::VoteError;
@@ -42,6 +42,8 @@ pub enum Error<E> {
     BallotOpen(OpenBallot),
     #[error("the prefix ends inside a segment of the keys")]
     InsideSegment { prefix: Bytes },
+    #[error("the prefix ends inside the value of a field")]
+    InsideValue { prefix: Bytes, record: Nested },
     /// The members have found a record that is not finished, or that an open record needs.
     #[error("{reason}")]
     Needed { reason: String },

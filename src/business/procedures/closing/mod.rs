@@ -44,6 +44,7 @@ use consortium_client::AskError;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_records::{Closing, Phase, Stamp};
+use consortium_rulebook::Rulebook;
 use consortium_storage::{Access, Objects, without_secrets};
 use tokio::task::block_in_place;
 
@@ -56,7 +57,7 @@ pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub(crate) use self::reader::{each_page, is_dropped, rulebook};
-pub use self::records::{Unfinished, can_be_in_breach, in_breach, unfinished};
+pub use self::records::{Nested, Unfinished, can_be_in_breach, in_breach, unfinished};
 pub(crate) use self::records::{in_breach_for, writers};
 use crate::effects::Effect;
 use crate::ledger::{Clients, Ledger, empty_operation};
@@ -86,6 +87,9 @@ pub struct Options {
     pub is_dry_run: bool,
     /// Whether the run freezes the prefix even if it has no records.
     pub is_forced: bool,
+    /// Whether the prefix may end within the value of a field, and so take all values that begin
+    /// in the same way.
+    pub includes_nested: bool,
     /// The members for which the run agrees and confirms.
     pub members: Vec<Member>,
     /// Whether one person runs all members, which then share one archive.
@@ -206,16 +210,30 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(())
     }
 
+    /// An owner's credential may not cover the rulebook. The members' jobs look for unfinished
+    /// records before they copy.
+    async fn readable_rulebook(&self) -> Result<Option<Arc<Rulebook>>, AccessError> {
+        match rulebook(self.ledger).await {
+            Err(_) if self.state.options.members.is_empty() => Ok(None),
+            rulebook => rulebook,
+        }
+    }
+
+    async fn find_nested(&mut self) -> Result<(), AccessError> {
+        if self.state.refuses_nested_records() {
+            let rulebook = self.readable_rulebook().await?;
+            let prefix = &self.state.options.prefix;
+            self.state.nested = records::nested(self.ledger, rulebook.as_deref(), prefix).await?;
+        }
+        Ok(())
+    }
+
     async fn find_unfinished(&mut self) -> Result<(), Error<S::Error>> {
         if !self.state.needs_finished_records() {
             return Ok(());
         }
 
-        // An owner's credential may not cover the rulebook. The members check before they copy.
-        let rulebook = match rulebook(self.ledger).await {
-            Err(_) if self.state.options.members.is_empty() => None,
-            rulebook => rulebook?,
-        };
+        let rulebook = self.readable_rulebook().await?;
         let prefix = &self.state.options.prefix;
         let mut found = unfinished(self.ledger, rulebook.as_deref(), prefix).await;
         if matches!(found, Ok(None)) && can_be_in_breach(rulebook.as_deref(), prefix) {
@@ -432,6 +450,7 @@ impl<S: Signers> Procedure for Close<'_, S> {
         // Members cannot see a breach, and a record can change until it is frozen.
         let is_frozen = self.state.closing.is_some();
         if self.was_frozen.replace(is_frozen) != Some(is_frozen) {
+            Box::pin(self.find_nested()).await?;
             Box::pin(self.find_unfinished()).await?;
         }
 

@@ -58,6 +58,39 @@ pub async fn unfinished(
     }))
 }
 
+/// A record in whose key the prefix of a closing ends within the value of `field`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Nested {
+    pub key: Bytes,
+    pub field: String,
+}
+
+/// Finds the first such record. The members cannot refuse it, because only the owner knows whether
+/// `prefix` means one value or all that begin with it.
+pub(super) async fn nested(
+    ledger: &Ledger,
+    rulebook: Option<&Rulebook>,
+    prefix: &Bytes,
+) -> Result<Option<Nested>, AccessError> {
+    let Some(nesting) = rulebook.and_then(|rulebook| rulebook.nesting(prefix)) else {
+        return Ok(None);
+    };
+
+    let mut first_key = None;
+    let query = Query::List(Range::of(prefix.clone()), None);
+    each_page(ledger, query, |page| {
+        for entry in &page.answer.entries {
+            if first_key.is_none() && nesting.has(&entry.key) {
+                first_key = Some(entry.key.clone());
+            }
+        }
+    })
+    .await?;
+
+    let field = nesting.field.to_owned();
+    Ok(first_key.map(|key| Nested { key, field }))
+}
+
 /// Returns whether the records under `prefix` have rules that only their readers can check.
 pub fn can_be_in_breach(rulebook: Option<&Rulebook>, prefix: &[u8]) -> bool {
     let space = rulebook.and_then(|rulebook| rulebook.space_of(prefix));

@@ -6,7 +6,7 @@ use consortium_rules::{LARGE_RULES_MAX, Revision, RuleSet};
 use super::item::{Item, Table};
 use super::private;
 use super::writers;
-use crate::compile::{Compiler, Generated, is_in_key, no_deletion};
+use crate::compile::{Compiler, Generated, is_in_key, key_fields, no_deletion, target};
 use crate::derive::Names;
 use crate::derive::rules::Limit;
 use crate::error::Error;
@@ -181,7 +181,7 @@ fn check_references(field: &Field, compiler: &Compiler<'_>) -> Result<(), String
     for column in field.columns() {
         check_references(column, compiler)?;
     }
-    let Some(target) = compiler.target(&field.kind) else {
+    let Some(target) = target(compiler.spaces, &field.kind) else {
         return Ok(());
     };
 
@@ -204,12 +204,12 @@ fn check_separators(space: &Space, compiler: &Compiler<'_>) -> Result<(), String
         return Ok(());
     };
 
-    for (field, separator) in compiler.key_fields(space, template) {
+    for (field, separator) in key_fields(compiler.spaces, space, template) {
         let Some(separator) = separator else {
             continue;
         };
 
-        let target_key = compiler.target(&field.kind).and_then(|to| to.key.as_ref());
+        let target_key = target(compiler.spaces, &field.kind).and_then(|to| to.key.as_ref());
         let contains_separator = if let Kind::Choice(choices) = &field.kind {
             choices.iter().any(|choice| choice.contains(separator))
         } else if let Some(key) = target_key {

@@ -124,6 +124,34 @@ fn a_formula_that_needs_an_optional_field_is_warned_of() {
 }
 
 #[test]
+fn a_prefix_that_ends_within_a_value_is_told_from_one_that_ends_after_it() {
+    for (template, prefix, rest, expected) in [
+        ("{a}/{n}", "HQ/", "1", None),
+        ("{a}/{n}", "HQ/", "2027/01/1", Some("a")),
+        ("{a}/{n}", "HQ/2027/", "01/1", Some("a")),
+        ("{a}/{n}", "HQ/2027/01/", "1", None),
+        ("{a}/{n}", "", "HQ/2027/01/1", None),
+        ("{a}~{n}", "HQ/", "2027/01~1", None),
+        ("{a}/{b}", "HQ/", "2027/01", None),
+        ("{a}/{b}/{n}", "2027/", "HQ/01/1", None),
+        ("{a}/{b}/{n}", "2027/HQ/", "01/1", Some("b")),
+        ("{a}~{b}/{n}", "2027~HQ/", "01/1", Some("b")),
+    ] {
+        let rulebook = parse(&pinned(&format!(
+            "edition = 2\n[spaces.s]\nowner = 'alice'\nkey = '{template}'\n\
+             fields = {{ a = 'text', b = 'text', n = 'integer' }}\n"
+        )));
+        let prefix = format!("s/{prefix}");
+        let key = format!("{prefix}{rest}");
+
+        let nesting = rulebook.nesting(prefix.as_bytes());
+        let nesting = nesting.filter(|nesting| nesting.has(key.as_bytes()));
+        let field = nesting.map(|nesting| nesting.field);
+        assert_eq!(field, expected, "{template} {prefix} {rest}");
+    }
+}
+
+#[test]
 fn a_text_before_the_number_of_a_key_may_contain_its_separator() {
     let file = "edition = 2\n[spaces.bills]\nowner = 'alice'\nkey = '{order}/{number}'\n\
                 fields = { order = 'text', number = { type = 'integer', default = 'next' } }\n";

@@ -62,6 +62,9 @@ pub(crate) struct CloseArgs {
     /// Proceed even if the prefix is empty.
     #[arg(long)]
     force: bool,
+    /// Also take longer values of a field in the key, such as the order HQ/2026/01 under HQ/.
+    #[arg(long)]
+    include_nested: bool,
     #[command(flatten)]
     preview: Preview,
     /// Read PREFIX as hexadecimal.
@@ -181,6 +184,7 @@ fn options_of(common: &Common, args: &CloseArgs, prefix: Bytes) -> Result<Option
         is_cancellation: args.cancel,
         is_dry_run: args.preview.dry_run,
         is_forced: args.force,
+        includes_nested: args.include_nested,
         members,
         has_test_members,
         is_test_ledger: Cluster::read(common.dir.as_deref().unwrap_or(Path::new(".")))?.is_some(),
