@@ -18,7 +18,7 @@ pub const LOCATIONS_FILE: &str = "books.json";
 /// The file to which the `archive` job adds. It must not end in `.json`, like the jobs' reports.
 const JOBS_FILE: &str = "databases/books.archives";
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Stored {
     chain: Digest,
     archives: BTreeSet<String>,
@@ -62,10 +62,7 @@ pub fn read(dir: &Path, chain: &Digest) -> io::Result<BTreeSet<String>> {
 ///
 /// Fails if the file cannot be read or written.
 pub fn remember(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> {
-    let url = absolute(url)?;
-    change(&dir.join(LOCATIONS_FILE), chain, |stored| {
-        stored.archives.insert(url);
-    })
+    add(&dir.join(LOCATIONS_FILE), chain, absolute(url)?)
 }
 
 /// Adds the archive at `url` to those of the member in `dir`, for its `archive` job.
@@ -77,16 +74,12 @@ pub fn remember_as_job(dir: &Path, chain: &Digest, url: &str) -> io::Result<()> 
     let url = absolute(url)?;
     let path = dir.join(JOBS_FILE);
     fs::create_dir_all(path.parent().unwrap_or(dir))?;
-    change(&path, chain, |stored| {
-        stored.archives.insert(url);
-    })
+    add(&path, chain, url)
 }
 
-fn change(path: &Path, chain: &Digest, edit: impl FnOnce(&mut Stored)) -> io::Result<()> {
-    let before = Stored::load(path, chain)?;
-    let mut stored = before.clone();
-    edit(&mut stored);
-    if stored == before {
+fn add(path: &Path, chain: &Digest, url: String) -> io::Result<()> {
+    let mut stored = Stored::load(path, chain)?;
+    if !stored.archives.insert(url) {
         return Ok(());
     }
 

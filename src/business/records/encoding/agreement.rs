@@ -181,7 +181,7 @@ impl Proposal {
 }
 
 impl AgreementState {
-    const ALL: [Self; 4] = [Self::Open, Self::Executed, Self::Rejected, Self::Expired];
+    pub(super) const ALL: [Self; 4] = [Self::Open, Self::Executed, Self::Rejected, Self::Expired];
 
     /// Returns `open`, `executed`, `rejected` or `expired`.
     pub const fn name(self) -> &'static str {

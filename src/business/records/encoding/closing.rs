@@ -165,7 +165,7 @@ impl Closing {
 
     /// Returns the first key after all keys under the prefix, if there is one.
     pub fn end(&self) -> Option<Bytes> {
-        after_prefix(&self.prefix)
+        rows::after_prefix(&self.prefix)
     }
 
     /// Counts the confirmations of `voters`, which are the names of the voting members.
@@ -326,12 +326,6 @@ pub(crate) fn write_location(location: Option<&str>, out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-/// Returns the first key after all keys that start with `prefix`.
-fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
-}
-
 /// Returns the row keys of a closed range of `prefix`. See [`Pinned::key_length`].
 ///
 /// The range of the newest versions leaves out the key that equals the prefix. A list must see one
@@ -344,7 +338,7 @@ pub(crate) fn closed_range(prefix: &[u8], key_length: u16) -> Range<Bytes> {
             &[],
         ),
     };
-    let end = after_prefix(&shared).expect("a row's kind must be below 0xff");
+    let end = rows::after_prefix(&shared).expect("a row's kind must be below 0xff");
     Bytes::from([&shared, tail].concat())..end
 }
 

@@ -172,15 +172,11 @@ impl Declarations {
         let mut totals = self.totals.iter();
         let has_new_total =
             totals.any(|total| matches!(total.measure, Measure::Cells(_) | Measure::References(_)));
-        if has_new_total || self.has_sections() {
+        if has_new_total || self.has_protections() {
             7
         } else {
             6
         }
-    }
-
-    fn has_sections(&self) -> bool {
-        self.has_protections()
     }
 
     fn check_totals(&self) -> Result<(), FormError> {
@@ -259,7 +255,7 @@ impl Declarations {
             space.fields.write(out)?;
         }
 
-        if !self.totals.is_empty() || self.has_sections() {
+        if !self.totals.is_empty() || self.has_protections() {
             out.push(count(self.totals.len())?);
         }
         for total in self.totals.iter() {
@@ -309,7 +305,7 @@ impl Declarations {
             protections: protections.into(),
         };
         require(
-            !has_totals || !declarations.totals.is_empty() || declarations.has_sections(),
+            !has_totals || !declarations.totals.is_empty() || declarations.has_protections(),
             "an empty list of totals must be left out",
         )?;
         declarations.check_totals()?;

@@ -556,25 +556,19 @@ impl Answer {
         let mut page = Map::new();
         let (name, items) = match query {
             Query::Get(..) | Query::List(..) | Query::History { .. } => {
-                ("entries", self.entries.iter().map(Entry::to_json).collect())
+                ("entries", list(&self.entries, Entry::to_json))
             }
             Query::Histories { .. } => {
                 page.insert("next_version".into(), self.next_version.into());
-                ("entries", self.entries.iter().map(Entry::to_json).collect())
+                ("entries", list(&self.entries, Entry::to_json))
             }
-            Query::Spaces(_) => ("spaces", self.spaces.iter().map(Space::to_json).collect()),
-            Query::Closings(_) => {
-                let closings = self.closings.iter().map(Closing::to_json);
-                ("closings", closings.collect())
-            }
-            Query::ClosingRequests(_) => {
-                let requests = self.closing_requests.iter().map(ClosingRequest::to_json);
-                ("closing_requests", requests.collect())
-            }
-            Query::Erasures(_) => {
-                let erasures = self.erasures.iter().map(Erasure::to_json);
-                ("erasures", erasures.collect())
-            }
+            Query::Spaces(_) => ("spaces", list(&self.spaces, Space::to_json)),
+            Query::Closings(_) => ("closings", list(&self.closings, Closing::to_json)),
+            Query::ClosingRequests(_) => (
+                "closing_requests",
+                list(&self.closing_requests, ClosingRequest::to_json),
+            ),
+            Query::Erasures(_) => ("erasures", list(&self.erasures, Erasure::to_json)),
             Query::Rules(..) => {
                 page.insert("rules_dropped".into(), self.are_rules_dropped.into());
                 (
@@ -586,11 +580,8 @@ impl Answer {
                 let rules = self.rules.as_ref().map(RuleVersion::to_json);
                 page.insert("rules".into(), rules.into());
                 page.insert("rules_dropped".into(), self.are_rules_dropped.into());
-                page.insert(
-                    "spaces".into(),
-                    self.spaces.iter().map(Space::to_json).collect(),
-                );
-                ("entries", self.entries.iter().map(Entry::to_json).collect())
+                page.insert("spaces".into(), list(&self.spaces, Space::to_json));
+                ("entries", list(&self.entries, Entry::to_json))
             }
             Query::Confidential { .. } => {
                 let space = self.confidential.as_ref().map(ConfidentialSpace::to_json);
@@ -599,22 +590,18 @@ impl Answer {
                     "succeeded".into(),
                     self.succeeded_us.map(time::write).into(),
                 );
-                (
-                    "grants",
-                    self.grants.iter().map(StoredGrant::to_json).collect(),
-                )
+                ("grants", list(&self.grants, StoredGrant::to_json))
             }
-            Query::ReadingKeys(_) => {
-                let keys = self.reading_keys.iter().map(AnnouncedKey::to_json);
-                ("reading_keys", keys.collect())
-            }
-            Query::Signatures(_) => {
-                let signatures = self.signatures.iter().map(StoredSignature::to_json);
-                ("signatures", signatures.collect())
-            }
+            Query::ReadingKeys(_) => (
+                "reading_keys",
+                list(&self.reading_keys, AnnouncedKey::to_json),
+            ),
+            Query::Signatures(_) => (
+                "signatures",
+                list(&self.signatures, StoredSignature::to_json),
+            ),
             Query::Agreement(_) | Query::AgreementTerms(_) | Query::Agreements { .. } => {
-                let agreements = self.agreements.iter().map(Agreement::to_json);
-                ("agreements", agreements.collect())
+                ("agreements", list(&self.agreements, Agreement::to_json))
             }
             Query::Diff(..) => {
                 let differences = self.differences.iter().map(|difference| {
@@ -706,4 +693,8 @@ fn text(object: &mut Map<String, Value>, name: &str, encoding_field: &str, bytes
     let encoding = Encoding::of(&[bytes]);
     object.insert(name.into(), encoding.write(bytes).into());
     object.insert(encoding_field.into(), json!(encoding));
+}
+
+fn list<T>(items: &[T], to_json: fn(&T) -> Value) -> Value {
+    items.iter().map(to_json).collect()
 }

@@ -90,17 +90,11 @@ fn party(json: &Value) -> Option<Party> {
 }
 
 fn agreement(json: &Value) -> Option<Agreement> {
-    let states = [
-        AgreementState::Open,
-        AgreementState::Executed,
-        AgreementState::Rejected,
-        AgreementState::Expired,
-    ];
     Some(Agreement {
         id: parsed(&json["id"])?,
         proposer: stamp(&json["proposed_by"])?,
         deadline_us: time::read(json["deadline"].as_str()?)?,
-        state: states
+        state: AgreementState::ALL
             .into_iter()
             .find(|state| json["state"] == state.name())?,
         closed_by: optional(&json["closed_by"], stamp)?,

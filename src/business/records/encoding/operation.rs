@@ -368,56 +368,36 @@ impl Operation {
                 transaction.write(&mut out)?;
             }
             Self::CreateSpace(prefix, rules) => {
-                out.push(CREATE_SPACE);
-                PREFIX.write(prefix, &mut out)?;
+                write_start(CREATE_SPACE, prefix, &mut out)?;
                 rules.write(&mut out)?;
             }
             Self::ChangeSpace(prefix, change) => {
-                out.push(CHANGE_SPACE);
-                PREFIX.write(prefix, &mut out)?;
+                write_start(CHANGE_SPACE, prefix, &mut out)?;
                 change.write(&mut out)?;
             }
-            Self::RemoveSpace(prefix) => {
-                out.push(REMOVE_SPACE);
-                PREFIX.write(prefix, &mut out)?;
-            }
+            Self::RemoveSpace(prefix) => write_start(REMOVE_SPACE, prefix, &mut out)?,
             Self::ClaimSpace(prefix, rules) => {
-                out.push(CLAIM_SPACE);
-                PREFIX.write(prefix, &mut out)?;
+                write_start(CLAIM_SPACE, prefix, &mut out)?;
                 rules.write(&mut out)?;
             }
-            Self::ClearSpace(prefix) => {
-                out.push(CLEAR_SPACE);
-                PREFIX.write(prefix, &mut out)?;
-            }
-            Self::Close(prefix) => {
-                out.push(CLOSE);
-                PREFIX.write(prefix, &mut out)?;
-            }
+            Self::ClearSpace(prefix) => write_start(CLEAR_SPACE, prefix, &mut out)?,
+            Self::Close(prefix) => write_start(CLOSE, prefix, &mut out)?,
             Self::ConfirmClosing {
                 prefix,
                 content,
                 location,
             } => {
-                out.push(CONFIRM_CLOSING);
-                PREFIX.write(prefix, &mut out)?;
+                write_start(CONFIRM_CLOSING, prefix, &mut out)?;
                 out.extend_from_slice(content.as_bytes());
                 write_location(location.as_deref(), &mut out)?;
             }
-            Self::AgreeToClosing(prefix) => {
-                out.push(AGREE_TO_CLOSING);
-                PREFIX.write(prefix, &mut out)?;
-            }
+            Self::AgreeToClosing(prefix) => write_start(AGREE_TO_CLOSING, prefix, &mut out)?,
             Self::AdvanceClosing { prefix, consent } => {
-                out.push(ADVANCE_CLOSING);
-                PREFIX.write(prefix, &mut out)?;
+                write_start(ADVANCE_CLOSING, prefix, &mut out)?;
                 out.push(consent.is_some().into());
                 out.extend(consent.iter().flat_map(|contents| contents.0));
             }
-            Self::CancelClosing(prefix) => {
-                out.push(CANCEL_CLOSING);
-                PREFIX.write(prefix, &mut out)?;
-            }
+            Self::CancelClosing(prefix) => write_start(CANCEL_CLOSING, prefix, &mut out)?,
             Self::ProposeRulebook(proposal) => {
                 out.push(match proposal.declarations {
                     Some(_) => PROPOSE_WITH_DECLARATIONS,
@@ -454,8 +434,7 @@ impl Operation {
                 replaces,
                 rule_set,
             } => {
-                out.push(SET_RULES);
-                PREFIX.write(prefix, &mut out)?;
+                write_start(SET_RULES, prefix, &mut out)?;
                 out.extend_from_slice(&replaces.to_le_bytes());
                 RULE_SET.write(rule_set, &mut out)?;
             }
@@ -470,11 +449,11 @@ impl Operation {
             }
             Self::ChangeReaders(prefix, change) => {
                 let signature = change.signature;
-                out.push(match signature {
+                let tag = match signature {
                     Some(_) => CHANGE_SIGNED_READERS,
                     None => CHANGE_READERS,
-                });
-                PREFIX.write(prefix, &mut out)?;
+                };
+                write_start(tag, prefix, &mut out)?;
                 change.write(&mut out)?;
                 out.extend(signature.iter().flat_map(|signature| signature.0));
             }
@@ -577,4 +556,10 @@ impl Operation {
         check_end(cursor.rest())?;
         Ok(operation)
     }
+}
+
+/// Begins an operation on `prefix`.
+fn write_start(tag: u8, prefix: &[u8], out: &mut Vec<u8>) -> Result<(), FormError> {
+    out.push(tag);
+    Ok(PREFIX.write(prefix, out)?)
 }

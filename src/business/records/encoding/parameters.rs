@@ -14,93 +14,57 @@ use super::query::{LIMIT, LIMIT_MAX, Query, Range};
 impl Query {
     /// Returns the query's name and its URL parameters, with keys in hex.
     pub fn to_parameters(&self) -> (&'static str, Vec<(&'static str, String)>) {
-        let some = |name, value: Option<String>| value.map(|value| (name, value));
-        let moment = |name, at: &Option<_>| some(name, at.as_ref().map(ToString::to_string));
-        let key_parameter = |key: &Bytes| vec![("key", hex::encode(key))];
-        let range_parameters = |range: &Range| {
-            vec![
-                ("prefix", hex::encode(&range.prefix)),
-                ("from", hex::encode(&range.from)),
-                ("limit", range.limit.to_string()),
-            ]
-        };
-
-        let (name, mut all, more) = match self {
-            Self::Get(key, at) => ("record", key_parameter(key), [moment("at", at), None]),
-            Self::List(range, at) => ("list", range_parameters(range), [moment("at", at), None]),
-            Self::Spaces(range) => ("spaces", range_parameters(range), [None, None]),
-            Self::Closings(range) => ("closings", range_parameters(range), [None, None]),
-            Self::ClosingRequests(range) => {
-                ("closing-requests", range_parameters(range), [None, None])
-            }
-            Self::Erasures(range) => ("erasures", range_parameters(range), [None, None]),
+        let all = Written::default();
+        let (name, all) = match self {
+            Self::Get(key, at) => ("record", all.bytes("key", key).optional("at", *at)),
+            Self::List(range, at) => ("list", all.range(range).optional("at", *at)),
+            Self::Spaces(range) => ("spaces", all.range(range)),
+            Self::Closings(range) => ("closings", all.range(range)),
+            Self::ClosingRequests(range) => ("closing-requests", all.range(range)),
+            Self::Erasures(range) => ("erasures", all.range(range)),
             Self::Diff(range, since, until) => {
-                let moments = [moment("since", &Some(*since)), moment("until", until)];
-                ("diff", range_parameters(range), moments)
+                let all = all.range(range).text("since", since);
+                ("diff", all.optional("until", *until))
             }
             Self::History { key, from, limit } => {
-                let from = some("from", from.map(|number| number.to_string()));
-                let limit = Some(("limit", limit.to_string()));
-                ("history", key_parameter(key), [from, limit])
+                let all = all.bytes("key", key).optional("from", *from);
+                ("history", all.text("limit", limit))
             }
             Self::Histories { range, version, at } => {
-                let version = some("version", version.map(|number| number.to_string()));
-                (
-                    "histories",
-                    range_parameters(range),
-                    [version, moment("at", at)],
-                )
+                let all = all.range(range).optional("version", *version);
+                ("histories", all.optional("at", *at))
             }
-            Self::Rules(prefix, at) => {
-                let prefix = vec![("prefix", hex::encode(prefix))];
-                ("rules", prefix, [moment("at", at), None])
-            }
+            Self::Rules(prefix, at) => ("rules", all.bytes("prefix", prefix).optional("at", *at)),
             Self::Confidential {
                 key,
                 reader,
                 from,
                 limit,
             } => {
-                let page = vec![("from", from.to_string()), ("limit", limit.to_string())];
-                let reader = some("reader", reader.map(|reader| reader.to_string()));
-                let required = [key_parameter(key), page].concat();
-                ("confidential", required, [reader, None])
+                let all = all
+                    .bytes("key", key)
+                    .text("from", from)
+                    .text("limit", limit);
+                ("confidential", all.optional("reader", *reader))
             }
-            Self::ReadingKeys(keys) => {
-                let keys = Vec::from_iter(keys.iter().map(ToString::to_string));
-                ("reading-keys", vec![("keys", keys.join(","))], [None, None])
-            }
-            Self::Signatures(subjects) => {
-                let keys = Vec::from_iter(subjects.iter().map(ToString::to_string));
-                ("signatures", vec![("keys", keys.join(","))], [None, None])
-            }
-            Self::Agreement(id) => ("agreement", vec![("id", id.to_string())], [None, None]),
-            Self::AgreementTerms(id) => (
-                "agreement-terms",
-                vec![("id", id.to_string())],
-                [None, None],
-            ),
+            Self::ReadingKeys(keys) => ("reading-keys", all.keys(keys)),
+            Self::Signatures(subjects) => ("signatures", all.keys(subjects)),
+            Self::Agreement(id) => ("agreement", all.text("id", id)),
+            Self::AgreementTerms(id) => ("agreement-terms", all.text("id", id)),
             Self::Agreements {
                 member,
                 from,
                 limit,
             } => {
-                let all = vec![
-                    ("member", member.clone()),
-                    ("from", hex::encode(from)),
-                    ("limit", limit.to_string()),
-                ];
-                ("agreements", all, [None, None])
+                let all = all.text("member", member).bytes("from", from);
+                ("agreements", all.text("limit", limit))
             }
             Self::Provenance { key, version } => {
-                let version = some("version", version.map(|number| number.to_string()));
-                ("provenance", key_parameter(key), [version, None])
+                let all = all.bytes("key", key).optional("version", *version);
+                ("provenance", all)
             }
         };
-
-        all.extend(more.into_iter().flatten());
-        all.push(("encoding", "hex".into()));
-        (name, all)
+        (name, all.text("encoding", "hex").0)
     }
 
     /// Parses a query from its name and URL parameters.
@@ -219,5 +183,37 @@ impl Unconsumed {
             from: self.bytes("from")?,
             limit: self.limit()?,
         })
+    }
+}
+
+/// The parameters that have been written so far, in their order.
+#[derive(Default)]
+struct Written(Vec<(&'static str, String)>);
+
+impl Written {
+    fn text(mut self, name: &'static str, value: impl Display) -> Self {
+        self.0.push((name, value.to_string()));
+        self
+    }
+
+    fn optional(self, name: &'static str, value: Option<impl Display>) -> Self {
+        match value {
+            Some(value) => self.text(name, value),
+            None => self,
+        }
+    }
+
+    fn bytes(self, name: &'static str, value: &[u8]) -> Self {
+        self.text(name, hex::encode(value))
+    }
+
+    fn keys(self, keys: &[impl Display]) -> Self {
+        let keys = Vec::from_iter(keys.iter().map(ToString::to_string));
+        self.text("keys", keys.join(","))
+    }
+
+    fn range(self, range: &Range) -> Self {
+        let all = self.bytes("prefix", &range.prefix);
+        all.bytes("from", &range.from).text("limit", range.limit)
     }
 }

@@ -126,7 +126,9 @@ impl Range {
         }
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
+    /// Begins the query with this `tag`.
+    fn write(&self, tag: u8, out: &mut Vec<u8>) -> Result<(), FormError> {
+        out.push(tag);
         PREFIX.write(&self.prefix, out)?;
         FROM.write(&self.from, out)?;
         out.extend_from_slice(&limit(self.limit)?.to_le_bytes());
@@ -313,13 +315,13 @@ impl Query {
     /// Returns the query with its limit set to `most`.
     pub fn limited(mut self, most: u16) -> Self {
         match &mut self {
-            Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range) => {
-                range.limit = most
-            }
-            Self::Closings(range) | Self::ClosingRequests(range) | Self::Erasures(range) => {
-                range.limit = most
-            }
-            Self::Histories { range, .. } => range.limit = most,
+            Self::List(range, _)
+            | Self::Diff(range, ..)
+            | Self::Spaces(range)
+            | Self::Closings(range)
+            | Self::ClosingRequests(range)
+            | Self::Erasures(range)
+            | Self::Histories { range, .. } => range.limit = most,
             Self::History { limit, .. }
             | Self::Confidential { limit, .. }
             | Self::Agreements { limit, .. } => *limit = most,
@@ -341,13 +343,12 @@ impl Query {
         match (&mut query, answer.next.clone()?) {
             (Self::History { from, .. }, Next::Version(number)) => *from = Some(number),
             (
-                Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range),
-                Next::Key(key),
-            ) => {
-                range.from = key;
-            }
-            (
-                Self::Closings(range) | Self::ClosingRequests(range) | Self::Erasures(range),
+                Self::List(range, _)
+                | Self::Diff(range, ..)
+                | Self::Spaces(range)
+                | Self::Closings(range)
+                | Self::ClosingRequests(range)
+                | Self::Erasures(range),
                 Next::Key(key),
             ) => range.from = key,
             (Self::Histories { range, version, .. }, Next::Key(key)) => {
@@ -378,8 +379,7 @@ impl Query {
                 write_moment(*at, &mut out);
             }
             Self::List(range, at) => {
-                out.push(LIST);
-                range.write(&mut out)?;
+                range.write(LIST, &mut out)?;
                 write_moment(*at, &mut out);
             }
             Self::History {
@@ -389,39 +389,23 @@ impl Query {
             } => {
                 out.push(HISTORY);
                 KEY.write(key, &mut out)?;
-                out.push(from.is_some().into());
-                out.extend(from.iter().flat_map(|number| number.to_le_bytes()));
+                write_version(*from, &mut out);
                 out.extend_from_slice(&limit(*most)?.to_le_bytes());
             }
             Self::Histories { range, version, at } => {
-                out.push(HISTORIES);
-                range.write(&mut out)?;
-                out.push(version.is_some().into());
-                out.extend(version.iter().flat_map(|number| number.to_le_bytes()));
+                range.write(HISTORIES, &mut out)?;
+                write_version(*version, &mut out);
                 write_moment(*at, &mut out);
             }
             Self::Diff(range, since, until) => {
-                out.push(DIFF);
-                range.write(&mut out)?;
+                range.write(DIFF, &mut out)?;
                 write_moment(Some(*since), &mut out);
                 write_moment(*until, &mut out);
             }
-            Self::Spaces(range) => {
-                out.push(SPACES);
-                range.write(&mut out)?;
-            }
-            Self::Closings(range) => {
-                out.push(CLOSINGS);
-                range.write(&mut out)?;
-            }
-            Self::ClosingRequests(range) => {
-                out.push(CLOSING_REQUESTS);
-                range.write(&mut out)?;
-            }
-            Self::Erasures(range) => {
-                out.push(ERASURES);
-                range.write(&mut out)?;
-            }
+            Self::Spaces(range) => range.write(SPACES, &mut out)?,
+            Self::Closings(range) => range.write(CLOSINGS, &mut out)?,
+            Self::ClosingRequests(range) => range.write(CLOSING_REQUESTS, &mut out)?,
+            Self::Erasures(range) => range.write(ERASURES, &mut out)?,
             Self::Rules(prefix, at) => {
                 out.push(RULES);
                 space::PREFIX.write(prefix, &mut out)?;
@@ -469,8 +453,7 @@ impl Query {
             Self::Provenance { key, version } => {
                 out.push(PROVENANCE);
                 KEY.write(key, &mut out)?;
-                out.push(version.is_some().into());
-                out.extend(version.iter().flat_map(|number| number.to_le_bytes()));
+                write_version(*version, &mut out);
             }
         }
 
@@ -558,6 +541,11 @@ fn member(name: &[u8]) -> Result<&str, FormError> {
             "member must be a member's name, without a client",
         )),
     }
+}
+
+fn write_version(version: Option<u64>, out: &mut Vec<u8>) {
+    out.push(version.is_some().into());
+    out.extend(version.into_iter().flat_map(u64::to_le_bytes));
 }
 
 fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {

@@ -116,13 +116,16 @@ pub(crate) fn row_under(start: &[u8], rest: &[u8]) -> Bytes {
     [start, rest].concat().into()
 }
 
+/// Returns the first key after all keys that start with `prefix`.
+pub(super) fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
+}
+
 /// Returns the lowest bound that is above all keys with this prefix.
 pub(crate) fn end_of(prefix: &[u8]) -> Bytes {
     static ABOVE_ALL_KEYS: [u8; KEY.max + 1] = [u8::MAX; KEY.max + 1];
-    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
-        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat().into(),
-        None => Bytes::from_static(&ABOVE_ALL_KEYS),
-    }
+    after_prefix(prefix).unwrap_or(Bytes::from_static(&ABOVE_ALL_KEYS))
 }
 
 /// Returns the key of the row with the size class of a version.

@@ -24,9 +24,7 @@ pub(crate) fn deadlines(state: &State, member: &str, voters: &[String]) -> Ruleb
 
     let mut deadlines = RulebookDeadlines::default();
     for open in proposals.filter(|open| open.replaces == number) {
-        let needed = &open.needed;
-        let is_bound = needed.required.contains(member) || needed.affected.contains(member);
-        if is_bound && !has_answered(state, &open, member) {
+        if open.needed.names(member) && !has_answered(state, &open, member) {
             deadlines.unanswered_us.push(open.deadline_us);
         }
         if open.proposer == member {

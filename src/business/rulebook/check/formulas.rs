@@ -5,7 +5,8 @@ use consortium_rules::warnings::DROPS_REMAINDER;
 
 use super::tokens::{is_number, is_word, tokens};
 use super::{Finding, Report};
-use crate::derive::{Formula, Names};
+use crate::derive::Formula;
+use crate::derive::privacy::names_in;
 use crate::field::{Derivation, Field};
 use crate::kind::Form;
 use crate::rulebook::Rulebook;
@@ -93,11 +94,7 @@ fn untested_optional(rulebook: &Rulebook, space: &Space, field: &Field) -> Optio
     let Some(Derivation::Computed(source)) = &field.derivation else {
         return None;
     };
-    let names = Names {
-        spaces: rulebook.spaces(),
-        zone: "",
-    };
-    let uses = names.optional_uses(source, space);
+    let uses = names_in(rulebook.spaces()).optional_uses(source, space);
 
     let is_tested = |path: &str| {
         let mut own = uses.iter().filter(|each| each.path == path);

@@ -12,8 +12,8 @@ use consortium_rules::unstable::{FreeName, free_names, selector_at};
 
 use super::SpaceTotal;
 use super::cells::{Period, Selection};
-use crate::compile::{list, literal};
-use crate::field::{Field, Kind};
+use crate::compile::{list, literal, target};
+use crate::field::Field;
 use crate::figures::Figure;
 use crate::space::Space;
 
@@ -404,9 +404,6 @@ impl<'a> Names<'a> {
 
     /// Returns the space that `field` refers to.
     pub(crate) fn target(self, field: &Field) -> Option<&'a Space> {
-        let Kind::Reference { space } = &field.kind else {
-            return None;
-        };
-        Some(self.space(space))
+        target(self.spaces, &field.kind)
     }
 }
