@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use bytes::Bytes;
 use consortium_application::forgettable;
@@ -65,10 +64,6 @@ impl Member {
         self.execute(&operation.to_bytes().expect("short"));
     }
 
-    fn execute(&mut self, operation: &[u8]) {
-        self.execute_all(&[operation]);
-    }
-
     /// Closes `prefix`, and confirms the closing as the only member.
     fn close(&mut self, prefix: &'static str) {
         self.format = 4;
@@ -85,16 +80,16 @@ impl Member {
         self.execute(&confirm.to_bytes().expect("short"));
     }
 
-    fn execute_all(&mut self, operations: &[&[u8]]) {
+    fn execute(&mut self, operation: &[u8]) {
         let (height, member) = (self.application.height() + 1, Arc::<str>::from("alice"));
         let block = Block {
             height,
             timestamp_us: height,
-            operations,
+            operations: &[operation],
             sealed: true,
         };
         let (members, key) = (BTreeSet::from([member.clone()]), PublicKey(Digest([1; 32])));
-        let each = vec![Signer::Member { key, member }; operations.len()];
+        let each = vec![Signer::Member { key, member }];
         let signers = Signers::new(each, members.into()).under(LedgerRules::new(self.format, 0));
         let executed = self.application.execute_signed(&block, &signers);
         assert!(executed.results.iter().all(|result| result.code == 0));
@@ -405,54 +400,6 @@ fn the_journal_has_the_changed_keys() {
     assert_eq!(journal.between(1, 3), Some([a, b].into()));
     assert_eq!(journal.between(2, 3), Some([a].into()));
     assert_eq!(journal.between(4, 3), None);
-}
-
-/// Prints the time for each value in each phase. `VALUES` sets their number.
-#[test]
-#[ignore = "writes 100,000 files"]
-fn many_values_are_stored_read_scanned_and_erased() {
-    let count = std::env::var("VALUES").map_or(100_000, |it| it.parse().expect("a number"));
-    let value = |number: u32| Salted {
-        value: vec![7; 200].into(),
-        ..salted(format!("p/{number:022}"), 1)
-    };
-    let (mut member, all) = (Member::new(0), Vec::from_iter(0..count));
-    member.format = 4;
-    let mut phase = |name: &str, numbers: &[u32], step: &dyn Fn(&mut Member, &[u32])| {
-        let start = Instant::now();
-        numbers.chunks(1000).for_each(|it| step(&mut member, it));
-        println!("{name}: {:?}", start.elapsed() / numbers.len() as u32);
-    };
-    let execute = |member: &mut Member, operations: Vec<Vec<u8>>| {
-        member.execute_all(&Vec::from_iter(operations.iter().map(Vec::as_slice)));
-    };
-    phase("store", &all, &|member, numbers| {
-        let put = |it: &u32| with_size_class(&put_of(&value(*it)), 200).expect("a class");
-        execute(member, numbers.iter().map(put).collect());
-        for number in numbers {
-            assert_eq!(member.take(&value(*number)), Found::Held(()));
-        }
-        assert!(member.settle().is_empty());
-    });
-    let sample = Vec::from_iter((0..count).step_by(10));
-    phase("read", &sample, &|member, numbers| {
-        for salted in numbers.iter().map(|it| value(*it)) {
-            assert_eq!(member.read(&salted), Found::Held(salted));
-        }
-    });
-    phase("scan", &all, &|member, numbers| {
-        for salted in numbers.iter().map(|it| value(*it)) {
-            assert_eq!(member.holdings.settle(&salted.key).expect("a disk"), []);
-        }
-    });
-    phase("erase", &sample, &|member, numbers| {
-        let forget = |it: &u32| Operation::Forget(value(*it).key).to_bytes().expect("short");
-        execute(member, numbers.iter().map(forget).collect());
-        member.settle();
-        for salted in numbers.iter().map(|it| value(*it)) {
-            assert!(!member.holdings.has(&salted.key, 1, salted.digest()));
-        }
-    });
 }
 
 #[test]

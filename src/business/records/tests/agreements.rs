@@ -25,7 +25,7 @@ fn reject(id: &Digest) -> Value {
 }
 
 fn text(outcome: &Outcome) -> String {
-    let name = code_name(outcome.code).expect("a known code");
+    let name = word(outcome);
     format!("{name}: {}", String::from_utf8_lossy(&outcome.bytes))
 }
 
@@ -175,7 +175,7 @@ fn a_transaction_that_fails_leaves_the_agreement_open() {
     ledger.does("alice", change("o/", json!({"remove_writers": ["alice"]})));
     ledger.refuses("bob", accept(&id, &order), "denied");
     ledger.does("alice", change("o/", json!({"add_writers": ["alice"]})));
-    assert_eq!(ledger.says("bob", accept(&id, &order)), "done");
+    ledger.succeeds("bob", accept(&id, &order));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_rule_sees_the_proposer_and_the_acceptors() {
     let without_bob = ledger.proposes("alice", &["alice/shop"], &order);
     ledger.refuses("alice/shop", accept(&without_bob, &order), "rule");
     let id = ledger.proposes("alice", &["bob"], &order);
-    assert_eq!(ledger.says("bob", accept(&id, &order)), "done");
+    ledger.succeeds("bob", accept(&id, &order));
 
     let (key, version) = ("o/1".into(), None);
     let proved = ledger.ask(Query::Provenance { key, version });
@@ -212,7 +212,7 @@ fn what_a_revoked_key_signed_is_void() {
     let id = ledger.proposes("alice/shop", &["bob"], &order);
     ledger.revoked("alice/shop");
     ledger.refuses("bob", accept(&id, &order), "agreement: the proposer's key");
-    assert_eq!(ledger.says("alice", reject(&id)), "done");
+    ledger.succeeds("alice", reject(&id));
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_member_cannot_flood_a_list_and_a_vote_removes_its_proposals() {
     let own = ledger.proposes("bob", &["alice"], &order("p"));
     assert_eq!(ledger.open_for("bob").len(), 257);
 
-    ledger.does("vote", json!({"remove_account": {"account": "alice"}}));
+    ledger.does("vote", remove_account("alice"));
     while ledger.records.usage().removals > 0 {
         ledger.block(&[]);
     }
@@ -292,7 +292,7 @@ fn the_proposer_pays_for_the_proposal_and_for_its_writes() {
     let mut proposals = (0..20).map(|_| ledger.says("alice", proposal(&["bob"], &large)));
     assert!(proposals.any(|code| code == "full"));
     ledger.refuses("bob", accept(&id, &large), "full: alice");
-    assert_eq!(ledger.says("bob", reject(&id)), "done");
+    ledger.succeeds("bob", reject(&id));
     assert_eq!(ledger.used(Resource::StoredBytes, "bob"), 0);
 }
 
@@ -300,9 +300,8 @@ fn the_proposer_pays_for_the_proposal_and_for_its_writes() {
 fn a_list_of_large_agreements_and_their_expiry_take_several_steps() {
     let mut ledger = ledger();
     let large = |number: u8| json!({"do": [put(&format!("o{number}"), &"x".repeat(60_000))]});
-    let block = (0..80).map(|number| ("alice", bytes(&proposal(&["bob"], &large(number)))));
-    let results = ledger.block(&Vec::from_iter(block));
-    assert!(results.iter().all(|it| it.code == 0));
+    let proposals = (0..80).map(|number| proposal(&["bob"], &large(number)));
+    ledger.all_succeed("alice", proposals);
     assert_eq!(BTreeSet::from_iter(ledger.open_for("bob")).len(), 80);
     ledger.time_us += DAY;
     ledger.block(&[]);

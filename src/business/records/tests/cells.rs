@@ -68,7 +68,7 @@ fn a_line_changes_two_entries_which_go_with_its_record() {
     ];
     for (number, record) in records.iter().enumerate() {
         let write = put(&format!("moves/{number}"), &record.to_string());
-        assert_eq!(ledger.says("bob", write), "done");
+        ledger.succeeds("bob", write);
     }
     let expected = json!({
         "all,a\u{1f}eur": {"total": 5, "2026": 5},
@@ -78,7 +78,7 @@ fn a_line_changes_two_entries_which_go_with_its_record() {
     assert_eq!(json!(entries(&ledger)), expected);
 
     for number in 0..records.len() {
-        assert_eq!(ledger.says("bob", del(&format!("moves/{number}"))), "done");
+        ledger.succeeds("bob", del(&format!("moves/{number}")));
     }
     assert!(ledger.listed(TOTALS).is_empty());
 }

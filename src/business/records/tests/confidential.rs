@@ -2,14 +2,11 @@
 
 use consortium_confidential::{Names, ReadingKey};
 
+use super::rulebooks::who;
 use super::*;
 
 const DEALS: &str = "_private/alice/deals/";
 const DEAL: &str = "_private/alice/deals/17";
-
-fn who(name: &str) -> Who {
-    name.parse().expect("a name")
-}
 
 fn announce(generation: u32) -> Operation {
     let bytes = [&[1][..], &generation.to_le_bytes(), &[9; 32]].concat();
@@ -21,7 +18,7 @@ fn grants(readers: &[&str], epoch: u32) -> Vec<Grant> {
     readers.iter().map(grant).collect()
 }
 
-fn named(readers: &[&str]) -> BTreeMap<PublicKey, Who> {
+pub(super) fn named(readers: &[&str]) -> BTreeMap<PublicKey, Who> {
     readers.iter().map(|it| (key_of(it), who(it))).collect()
 }
 
@@ -240,32 +237,31 @@ fn a_plain_value_under_private_is_not_admitted_from_format_3_but_an_old_one_can_
     let plain = Transaction::default().put(DEAL, "price 120");
     let proposal = Proposal::new([who("bob")].into(), 60, plain.clone());
     let cas = json!({"cas": {"key": DEAL, "old": "price 120", "new": "price 130"}});
-    let encoded = |operation: Operation| operation.to_bytes().expect("within bounds");
     let (records, format_3) = (Records::new(), LedgerRules::new(3, 0));
     for operation in [
         bytes(&put(DEAL, "price 120")),
         bytes(&cas),
-        encoded(Operation::Transact(compare)),
-        encoded(Operation::Propose(proposal)),
-        encoded(Operation::Accept(Digest::ZERO, plain)),
+        encoded(&Operation::Transact(compare)),
+        encoded(&Operation::Propose(proposal)),
+        encoded(&Operation::Accept(Digest::ZERO, plain)),
     ] {
         assert_eq!(plain_private_key(&operation), Some(DEAL.into()));
         assert!(records.check_under(format_3, &operation).is_err());
         assert!(needs_reader(format_3, &operation));
         assert!(wanted::plain_keys(&operation).contains(&DEAL.into()));
     }
-    assert_eq!(records.check_under(format_3, &encoded(sealed(1))), Ok(()));
-    assert!(needs_reader(format_3, &encoded(announce(0))));
+    assert_eq!(records.check_under(format_3, &encoded(&sealed(1))), Ok(()));
+    assert!(needs_reader(format_3, &encoded(&announce(0))));
     assert!(!needs_reader(format_3, &bytes(&del(DEAL))));
     let format_2 = LedgerRules::new(2, 0);
     assert!(!needs_reader(format_2, &bytes(&put(DEAL, "old"))));
 
     let mut ledger = Ledger::new();
     assert_eq!(records.check(&bytes(&put(DEAL, "old"))), Ok(()));
-    assert_eq!(ledger.says("bob", put(DEAL, "old")), "done");
+    ledger.succeeds("bob", put(DEAL, "old"));
     ledger.format = 3;
     assert_eq!(ledger.says("bob", put(DEAL, "new")), "confidential");
-    assert_eq!(ledger.says("alice", del(DEAL)), "done");
+    ledger.succeeds("alice", del(DEAL));
 }
 
 #[test]
@@ -344,7 +340,7 @@ fn owners_must_be_readers_and_joint_owners_agree_on_names_but_not_on_random_byte
     let grow = change(DEALS, json!({"mode": "grow"}));
     assert_eq!(ledger.says("alice", grow), "bad_rules");
     let joint = change(DEALS, json!({"owner": "alice,bob"}));
-    assert_eq!(ledger.says("alice", joint), "done");
+    ledger.succeeds("alice", joint);
     for (signer, check, want) in [("alice", 2, "waiting for bob"), ("bob", 3, "")] {
         let operation = ledger.reader_change(|it| {
             it.add = named(&["bob/shop"]);
@@ -393,7 +389,7 @@ fn a_removed_space_stays_readable_until_its_payer_is_removed() {
     assert_eq!(ledger.reloaded().used(Resource::StoredBytes, "alice"), 0);
 
     let to_bob = change(DEALS, json!({"owner": "bob"}));
-    assert_eq!(handed_over.says("vote", to_bob), "done");
+    handed_over.succeeds("vote", to_bob);
     assert_eq!(handed_over.tries("vote", &remove_alice), "done");
     assert_eq!(handed_over.reloaded().deals_of("bob").1.len(), 1);
 }

@@ -49,12 +49,11 @@ impl Ledger {
 fn with_leaves(records: Records, count: usize) -> Ledger {
     let mut ledger = Ledger::of(6, Records::new());
     ledger.records = records;
-    assert_eq!(ledger.says("alice", space("a/", &["alice"])), "done");
+    ledger.succeeds("alice", space("a/", &["alice"]));
 
     let value = "v".repeat(PAGE_VALUE_BYTES);
-    let write = |number| ("alice", bytes(&put(&format!("a/{number:05}"), &value)));
-    let outcomes = ledger.block(&Vec::from_iter((0..count).map(write)));
-    assert!(outcomes.iter().all(|outcome| outcome.code == 0));
+    let write = |number| put(&format!("a/{number:05}"), &value);
+    ledger.all_succeed("alice", (0..count).map(write));
     ledger
 }
 
@@ -138,13 +137,12 @@ fn the_saved_map_is_removed_and_its_pages_are_freed() {
 fn erased_and_closed_keys_stay_so() {
     let mut ledger = with_leaves(Records::new(), 20);
     let people = create("people/", &["alice"], json!({"forgettable": true}));
-    assert_eq!(ledger.says("alice", people), "done");
+    ledger.succeeds("alice", people);
     let value = stand_in(b"people/1", &[1; 32], b"Ann");
     let write = Operation::Transact(Transaction::default().put("people/1", value));
     let write = [("alice", write.to_bytes().unwrap())];
     assert_eq!(ledger.block(&write)[0].code, 0);
-    let forget = json!({"forget": {"key": "people/1"}});
-    assert_eq!(ledger.says("alice", forget), "done");
+    ledger.succeeds("alice", forget("people/1"));
 
     let archive = ledger.close_and_confirm("a/0000");
     ledger.reach(b"a/0000", Phase::Closed);
@@ -152,7 +150,7 @@ fn erased_and_closed_keys_stay_so() {
 
     ledger.convert();
     let mut ledger = ledger.reloaded();
-    assert_eq!(code_name(ledger.block(&write)[0].code), Some("erased"));
+    assert_eq!(word(&ledger.block(&write)[0]), "erased");
     assert!(ledger.history("people/1")[0].is_forgotten);
     assert_eq!(ledger.says("alice", put("a/00003", "again")), "closed");
     assert_eq!(ledger.closing(b"a/0000").content, content);
@@ -173,8 +171,7 @@ fn erased_and_closed_keys_stay_so() {
 #[test]
 fn the_pages_of_a_cancelled_closing_are_converted_without_a_map() {
     let mut ledger = with_leaves(Records::new(), 20);
-    let close = json!({"close": {"prefix": "a/0000"}});
-    assert_eq!(ledger.says("alice", close), "done");
+    ledger.succeeds("alice", close("a/0000"));
     ledger.reach(b"a/0000", Phase::Copying);
     ledger.convert();
     assert!(ledger.proved_value("a/00003").is_some());
@@ -186,8 +183,7 @@ fn the_pages_of_a_cancelled_closing_are_converted_without_a_map() {
     assert!(!ledger.has_map());
 
     // A new closing waits, so that its book gets no old pages.
-    let close = json!({"close": {"prefix": "a/"}});
-    assert_eq!(ledger.says("alice", close), "done");
+    ledger.succeeds("alice", close("a/"));
     assert_eq!(ledger.closing(b"a/").phase, Phase::Sealing);
     ledger.convert();
     let archive = ledger.confirm_at_both("a/");

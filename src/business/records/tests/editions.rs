@@ -24,9 +24,6 @@ fn ledger() -> Ledger {
 
 impl Ledger {
     pub(super) fn second_edition(&self, spaces: &[SpaceTerms]) -> Operation {
-        let Operation::ProposeRulebook(mut proposal) = self.proposal(spaces) else {
-            unreachable!("it is a proposal");
-        };
         let declared = spaces.iter().map(|space| {
             let mut fields = vec!["text".to_owned()];
             fields.extend(
@@ -37,8 +34,7 @@ impl Ledger {
             );
             (space.prefix.clone(), fields)
         });
-        proposal.declarations = Some(Declarations::new(declared));
-        Operation::ProposeRulebook(proposal)
+        self.declaring(spaces, Declarations::new(declared))
     }
 
     pub(super) fn declare(&mut self, spaces: &[SpaceTerms]) {
@@ -115,8 +111,8 @@ fn edition_2_needs_format_6_and_a_quorum_and_is_final() {
 #[test]
 fn a_member_refuses_whatever_is_not_declared() {
     let mut ledger = ledger();
-    assert_eq!(ledger.says("bob", put("old", "1")), "done");
-    assert_eq!(ledger.says("bob", space("other/", &["bob"])), "done");
+    ledger.succeeds("bob", put("old", "1"));
+    ledger.succeeds("bob", space("other/", &["bob"]));
     ledger.declare(&spaces());
 
     let text = r#"{"text":"a"}"#;
@@ -145,10 +141,10 @@ fn a_member_refuses_whatever_is_not_declared() {
 
     // A faulty member can order such a write, but it has no effect.
     assert_eq!(ledger.says("bob", put("other/1", text)), "undeclared");
-    assert_eq!(ledger.says("bob", put("notes/1", text)), "done");
+    ledger.succeeds("bob", put("notes/1", text));
     ledger.declare(&spaces()[..2]);
     assert_eq!(ledger.says("bob", put("notes/1", text)), "undeclared");
-    assert_eq!(ledger.says("bob", del("notes/1")), "done");
+    ledger.succeeds("bob", del("notes/1"));
 }
 
 #[test]
@@ -179,7 +175,7 @@ fn a_proposal_reserves_only_what_its_proposer_could_claim_and_only_while_it_is_o
     assert_eq!(ledger.refusal_at(&early, open.deadline_us), None);
     assert_eq!(ledger.refusal(&put("bob/notes/1", "x")), None);
 
-    assert_eq!(ledger.says("carol", space("b/notes/", &["carol"])), "done");
+    ledger.succeeds("carol", space("b/notes/", &["carol"]));
     assert_eq!(ledger.refusal(&put("b/notes/1", "x")), None);
 
     ledger.answer("alice", RulebookAnswer::rejection(&open));
@@ -205,7 +201,7 @@ fn an_erasure_outlasts_a_deletion_the_removal_of_all_data_and_ten_years() {
     );
     assert_eq!(ledger.transacts(knowing(write(), 0)), "unmet");
 
-    assert_eq!(ledger.says("alice", del("people/1")), "done");
+    ledger.succeeds("alice", del("people/1"));
     for account in ["alice", ""] {
         assert_eq!(
             ledger.code("vote", Operation::RemoveAccount(account.into())),
@@ -271,7 +267,7 @@ fn a_repeated_erasure_outdates_prepared_writes_unless_it_comes_from_a_former_par
     }
 
     let of_carol = format!(r#"{{"_private":{{"holder":"alice/carol/{:032}"}}}}"#, 3);
-    assert_eq!(ledger.says("alice", put("packs/1", &of_carol)), "done");
+    ledger.succeeds("alice", put("packs/1", &of_carol));
     assert_eq!(ledger.forgets("bob", &part), "done");
     assert_eq!(ledger.transacts(knowing(pack("packs/1", 4), 2)), "done");
 }
@@ -319,7 +315,7 @@ fn a_rejection_is_decoded_even_if_its_prefix_and_key_look_like_its_words() {
     let prefix = "bills of lading/";
     ledger.declare(&[ruled(terms(prefix, "alice", &["alice"]), &["old == null"])]);
     let key = "bills of lading/1 (key 2)";
-    assert_eq!(ledger.says("alice", put(key, "{}")), "done");
+    ledger.succeeds("alice", put(key, "{}"));
 
     let mut decode = |operation: Operation| {
         let bytes = operation.to_bytes().expect("within bounds");

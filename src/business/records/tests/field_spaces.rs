@@ -3,6 +3,7 @@
 use consortium_confidential::{Names, ReadingKey};
 use consortium_crypto::Signature;
 
+use super::confidential::named;
 use super::rulebooks::{four, grants, who};
 use super::*;
 
@@ -10,11 +11,6 @@ const PAIR: &str = "_private/alice/_fields/lasting/alice,bob/";
 const ERASABLE: &str = "_private/alice/_fields/erasable/alice,bob/";
 const ID: &str = "000102030405060708090a0b0c0d0e0f";
 const DONE: &str = "done: ";
-
-fn named(readers: &[&str]) -> BTreeMap<PublicKey, Who> {
-    let readers = readers.iter();
-    readers.map(|name| (key_of(name), who(name))).collect()
-}
 
 fn creation(prefix: &str, settings: Rules, readers: &[&str]) -> Operation {
     let mut new = NewSpace::new(prefix.to_owned(), settings);
@@ -294,7 +290,7 @@ fn a_company_without_room_for_spaces_still_creates_field_spaces() {
     ledger.records.limits = Limits::new(1 << 30, 1 << 30, 0);
 
     // The smallest share is one space.
-    assert_eq!(ledger.says("alice", space("packs/", &["alice"])), "done");
+    ledger.succeeds("alice", space("packs/", &["alice"]));
     assert_eq!(ledger.says("alice", space("orders/", &["alice"])), "full");
     ledger.accepts("alice", &field_space(PAIR, &["alice", "bob"]));
 }
@@ -304,7 +300,7 @@ fn after_a_closing_and_a_removal(format: u8) -> Ledger {
     let mut ledger = ledger();
     ledger.format = format;
     ledger.members = ["alice", "bob"].map(Arc::from).into();
-    assert_eq!(ledger.says("alice", space("invoices/", &["alice"])), "done");
+    ledger.succeeds("alice", space("invoices/", &["alice"]));
     ledger.accepts("alice", &field_space(PAIR, &["alice", "bob"]));
     ledger.accepts("alice", &field_space(ERASABLE, &["alice", "bob"]));
     ledger.accepts("alice", &part("invoices/old/1"));

@@ -71,6 +71,43 @@ pub(super) fn damaged(bytes: &[u8], chance: &mut ChaCha8Rng) -> Vec<u8> {
     bytes
 }
 
+impl Ledger {
+    /// Executes damaged copies of the operation `whole`, and returns how many are still operations.
+    /// Each of those must have one encoding.
+    pub(super) fn execute_damaged(&mut self, whole: &[u8], rng: &mut ChaCha8Rng) -> usize {
+        let block = Vec::from_iter((0..400).map(|_| ("alice", damaged(whole, rng))));
+        self.block(&block);
+
+        let mut valid = 0;
+        for (_, changed) in block {
+            if let Ok(operation) = Operation::from_bytes(&changed) {
+                assert_eq!(bytes(&operation.to_json()), changed);
+                valid += 1;
+            }
+        }
+        valid
+    }
+
+    /// Checks that `query` has one form, and tries `count` damaged copies of it and of its proof.
+    pub(super) fn ask_damaged(&self, query: &Query, count: usize, rng: &mut ChaCha8Rng) {
+        let (name, parameters) = query.to_parameters();
+        let parameters = parameters.into_iter().map(|(name, it)| (name.into(), it));
+        let read = Query::from_parameters(name, parameters.collect());
+        assert_eq!(read.as_ref(), Ok(query));
+
+        let (whole, proof) = (query.to_bytes().expect("in bounds"), self.proof(query));
+        for _ in 0..count {
+            let changed = damaged(&whole, rng);
+            if let Ok(query) = Query::from_bytes(&changed) {
+                assert_eq!(query.to_bytes(), Ok(changed));
+                self.ask(query);
+            }
+            let changed = Bytes::from(damaged(&proof, rng));
+            assert!(changed == proof || check_answer(&self.root(), &changed).is_err());
+        }
+    }
+}
+
 #[test]
 fn whatever_reads_as_an_operation_has_that_one_form_and_can_execute() {
     let (mut ledger, mut chance) = (Ledger::new(), ChaCha8Rng::seed_from_u64(3));
@@ -98,20 +135,7 @@ fn whatever_reads_as_a_query_has_that_one_form_and_is_answered() {
     let (mut ledger, mut chance) = (Ledger::new(), ChaCha8Rng::seed_from_u64(4));
     ledger.does("bob", put("p", "1"));
     for query in queries() {
-        let (name, parameters) = query.to_parameters();
-        let parameters = parameters.into_iter().map(|(name, it)| (name.into(), it));
-        let read = Query::from_parameters(name, parameters.collect());
-        assert_eq!(read.as_ref(), Ok(&query));
-        let (whole, proof) = (query.to_bytes().expect("in bounds"), ledger.proof(&query));
-        for _ in 0..400 {
-            let changed = damaged(&whole, &mut chance);
-            if let Ok(query) = Query::from_bytes(&changed) {
-                assert_eq!(query.to_bytes(), Ok(changed));
-                ledger.ask(query);
-            }
-            let changed = Bytes::from(damaged(&proof, &mut chance));
-            assert!(changed == proof || check_answer(&ledger.root(), &changed).is_err());
-        }
+        ledger.ask_damaged(&query, 400, &mut chance);
     }
 }
 

@@ -3,7 +3,6 @@
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
 
-use super::forms::damaged;
 use super::*;
 
 /// Returns the JSON form and the bytes of each vector in the list `name`.
@@ -30,14 +29,7 @@ fn an_operation_has_one_encoding_and_damaged_ones_execute_safely() {
             hex::encode(&whole)
         );
         assert!(ledger.records.check(&whole).is_err(), "it needs format 3");
-        let block = Vec::from_iter((0..400).map(|_| ("alice", damaged(&whole, &mut rng))));
-        ledger.block(&block);
-        for (_, changed) in block {
-            if let Ok(operation) = Operation::from_bytes(&changed) {
-                assert_eq!(bytes(&operation.to_json()), changed);
-                valid += 1;
-            }
-        }
+        valid += ledger.execute_damaged(&whole, &mut rng);
     }
     assert!(valid > 500, "{valid}");
     ledger.reloaded();
@@ -57,19 +49,6 @@ fn a_query_has_one_encoding_and_a_damaged_proof_is_rejected() {
         let query = Query::from_parameters(json["route"].as_str().expect("text"), parameters);
         let query = query.expect("valid parameters");
         assert_eq!(query.to_bytes().as_ref(), Ok(&whole), "{json}");
-        let (name, parameters) = query.to_parameters();
-        let parameters = parameters.into_iter().map(|(name, it)| (name.into(), it));
-        let read = Query::from_parameters(name, parameters.collect());
-        assert_eq!(read.as_ref(), Ok(&query));
-        let proof = ledger.proof(&query);
-        for _ in 0..100 {
-            let changed = damaged(&whole, &mut rng);
-            if let Ok(query) = Query::from_bytes(&changed) {
-                assert_eq!(query.to_bytes(), Ok(changed));
-                ledger.ask(query);
-            }
-            let changed = Bytes::from(damaged(&proof, &mut rng));
-            assert!(changed == proof || check_answer(&ledger.root(), &changed).is_err());
-        }
+        ledger.ask_damaged(&query, 100, &mut rng);
     }
 }

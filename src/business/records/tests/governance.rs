@@ -33,11 +33,11 @@ fn a_value_needs_a_space_from_format_7() {
     let mut ledger = business();
     ledger.format = 6;
     assert_eq!(ledger.refusal(&put("old", "1")), None);
-    assert_eq!(ledger.says("bob", put("old", "1")), "done");
+    ledger.succeeds("bob", put("old", "1"));
 
     ledger.format = 7;
-    assert_eq!(ledger.says("bob", space("notes/", &["bob"])), "done");
-    let both = json!({"transact": {"do": [put("notes/1", "1"), put("other", "1")]}});
+    ledger.succeeds("bob", space("notes/", &["bob"]));
+    let both = transact([put("notes/1", "1"), put("other", "1")]);
     for outside in [put("old", "2"), put("bob/1", "1"), both] {
         assert_eq!(ledger.refusal(&outside), Some(Undeclared::NoSpace));
         assert_eq!(ledger.says("bob", outside), "undeclared");
@@ -45,14 +45,14 @@ fn a_value_needs_a_space_from_format_7() {
 
     for allowed in [put("notes/1", "1"), del("old")] {
         assert_eq!(ledger.refusal(&allowed), None);
-        assert_eq!(ledger.says("bob", allowed), "done");
+        ledger.succeeds("bob", allowed);
     }
 }
 
 #[test]
 fn a_scratch_pad_takes_any_key_until_it_has_something_to_protect() {
     let protections: [fn(&mut Ledger); 3] = [
-        |ledger| assert_eq!(ledger.says("alice", forgettable("people/")), "done"),
+        |ledger| ledger.succeeds("alice", forgettable("people/")),
         |ledger| {
             let space = field_space("_private/alice/_fields/erasable/bob/", &["alice", "bob"]);
             assert_eq!(ledger.code("alice", space), "done");
@@ -62,9 +62,9 @@ fn a_scratch_pad_takes_any_key_until_it_has_something_to_protect() {
 
     for protect in protections {
         let mut ledger = scratch_pad();
-        assert_eq!(ledger.says("bob", space("notes/", &["bob"])), "done");
+        ledger.succeeds("bob", space("notes/", &["bob"]));
         assert_eq!(ledger.refusal(&put("any", "1")), None);
-        assert_eq!(ledger.says("stranger", put("any", "1")), "done");
+        ledger.succeeds("stranger", put("any", "1"));
 
         protect(&mut ledger);
         let mut restarted = ledger.reloaded();
@@ -76,7 +76,7 @@ fn a_scratch_pad_takes_any_key_until_it_has_something_to_protect() {
 #[test]
 fn an_erasure_is_final_without_a_rulebook() {
     let mut ledger = business();
-    assert_eq!(ledger.says("alice", forgettable("people/")), "done");
+    ledger.succeeds("alice", forgettable("people/"));
     assert_eq!(ledger.transacts(person("people/1")), "done");
     assert_eq!(ledger.forgets("alice", "people/1"), "done");
 
@@ -95,14 +95,11 @@ fn a_proposal_must_declare_what_could_publish_a_private_field() {
 
     let beside_packs = |ledger: &Ledger, fieldless: &SpaceTerms| {
         let spaces = [packs.clone(), fieldless.clone()];
-        let Operation::ProposeRulebook(mut proposal) = ledger.proposal(&spaces) else {
-            unreachable!("it is a proposal");
-        };
-        proposal.declarations = Some(Declarations::new([
+        let declarations = Declarations::new([
             (packs.prefix.clone(), vec![PARTS_FIELD.to_owned()]),
             (fieldless.prefix.clone(), Vec::new()),
-        ]));
-        Operation::ProposeRulebook(proposal)
+        ]);
+        ledger.declaring(&spaces, declarations)
     };
 
     let mut ledger = business();
@@ -168,10 +165,10 @@ fn only_a_rulebook_changes_the_spaces_of_a_ledger_that_has_one() {
     }
 
     // The spaces that programs create are not listed in a rulebook.
-    assert_eq!(ledger.says("bob", space("_tables/bob/", &["bob"])), "done");
+    ledger.succeeds("bob", space("_tables/bob/", &["bob"]));
 
     ledger.declare(&[terms("results/", "alice", &["alice", "bob"])]);
-    assert_eq!(ledger.says("alice", put("results/1", "{}")), "done");
+    ledger.succeeds("alice", put("results/1", "{}"));
 
     // A space that the rulebook has retired can be removed, but still not changed.
     ledger.declare(&[terms("next/", "alice", &["alice"])]);

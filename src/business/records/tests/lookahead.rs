@@ -26,8 +26,8 @@ fn rejected_transactions_announce_a_bounded_number_of_pages() {
     let (mut ledger, store) = (Ledger::of(4, Records::new()), Arc::new(Counted::default()));
     ledger.records.use_store(store.clone());
     let value = "v".repeat(3000);
-    let puts = (0..500).map(|number| ("alice", bytes(&put(&format!("{number:03}"), &value))));
-    ledger.block(&Vec::from_iter(puts));
+    let puts = (0..500).map(|number| put(&format!("{number:03}"), &value));
+    ledger.all_succeed("alice", puts);
     // The first key is reserved, so each transaction is rejected before it reads the others.
     let first = Transaction::default().put(format!("{TABLES}key"), "");
     let keys = (0..500).map(|number| format!("{number:03}"));

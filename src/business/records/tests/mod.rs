@@ -121,6 +121,22 @@ impl Ledger {
         code_name(self.does(who, operation).code).expect("a known code")
     }
 
+    #[track_caller]
+    fn succeeds(&mut self, who: &str, operation: Value) {
+        assert_eq!(self.says(who, operation), "done");
+    }
+
+    /// Executes the `operations` of `who` in one block.
+    #[track_caller]
+    fn all_succeed(&mut self, who: &str, operations: impl IntoIterator<Item = Value>) {
+        let signed = operations
+            .into_iter()
+            .map(|operation| (who, bytes(&operation)));
+        for outcome in self.block(&Vec::from_iter(signed)) {
+            assert_eq!(outcome.code, 0, "{outcome:?}");
+        }
+    }
+
     fn used(&self, resource: Resource, account: &str) -> u64 {
         let mut all = self.records.usage().resources.into_iter();
         let found = all
@@ -227,6 +243,34 @@ fn key_of(who: &str) -> PublicKey {
 fn bytes(operation: &Value) -> Vec<u8> {
     let read = Records::new().operation_from_json(operation);
     read.unwrap_or_else(|why| panic!("{operation}: {why}"))
+}
+
+fn encoded(operation: &Operation) -> Vec<u8> {
+    operation.to_bytes().expect("within bounds")
+}
+
+/// Returns the name of the code of `outcome`.
+fn word(outcome: &Outcome) -> &'static str {
+    if outcome.is_postponed() {
+        return "postponed";
+    }
+    code_name(outcome.code).expect("a known code")
+}
+
+fn close(prefix: &str) -> Value {
+    json!({"close": {"prefix": prefix}})
+}
+
+fn forget(key: &str) -> Value {
+    json!({"forget": {"key": key}})
+}
+
+fn remove_account(account: &str) -> Value {
+    json!({"remove_account": {"account": account}})
+}
+
+fn transact(changes: impl IntoIterator<Item = Value>) -> Value {
+    json!({"transact": {"do": Vec::from_iter(changes)}})
 }
 
 fn put(key: &str, value: &str) -> Value {

@@ -31,7 +31,7 @@ fn a_partner_is_asked_only_about_its_own_spaces() {
     ] {
         assert_eq!(ledger.approve(company, &open), result);
     }
-    assert_eq!(ledger.says("haulier", put("receipts/1", "{}")), "done");
+    ledger.succeeds("haulier", put("receipts/1", "{}"));
 
     let notes = terms("notes/", "alice", &["alice", "bob"]);
     let open = ledger.open_proposal("alice", &ledger.second_edition(&[notes.clone(), receipts]));
@@ -78,6 +78,6 @@ fn a_rule_knows_the_present_companies_from_format_7() {
 #[test]
 fn the_name_of_a_partner_reserves_no_prefix() {
     let mut ledger = with_partner();
-    assert_eq!(ledger.says("bob", space("haulier/", &["bob"])), "done");
+    ledger.succeeds("bob", space("haulier/", &["bob"]));
     assert_eq!(ledger.says("haulier", space("dave/", &["bob"])), "reserved");
 }

@@ -69,9 +69,6 @@ fn ledger() -> Ledger {
 impl Ledger {
     fn protected_proposal(&self, spaces: &[Declared], totals: &[Total]) -> Operation {
         let all_terms = Vec::from_iter(spaces.iter().map(|space| space.terms.clone()));
-        let Operation::ProposeRulebook(mut proposal) = self.proposal(&all_terms) else {
-            unreachable!("it is a proposal");
-        };
 
         let mut fields = Vec::new();
         let mut protections = Vec::new();
@@ -82,8 +79,7 @@ impl Ledger {
             protections.push((prefix.clone(), space.protection.clone()));
         }
         let declarations = Declarations::new(fields).with_totals(totals.to_vec());
-        proposal.declarations = Some(declarations.with_protections(protections));
-        Operation::ProposeRulebook(proposal)
+        self.declaring(&all_terms, declarations.with_protections(protections))
     }
 
     fn protect(&mut self, spaces: &[Declared], totals: &[Total]) {
@@ -135,32 +131,32 @@ fn a_record_is_deleted_only_when_nothing_refers_to_it() {
     let spaces = [shared("invoices/"), shared("orders/")];
     ledger.protect(&spaces, &[]);
     for order in ["orders/1", "orders/2", "orders/3", "orders/4"] {
-        assert_eq!(ledger.says("alice", put(order, "{}")), "done");
+        ledger.succeeds("alice", put(order, "{}"));
     }
 
     // The members also count the references from before the rulebook that declares them.
     let lines = r#"{"lines":[{"order":"2"},{"order":"3"},{"order":"3"}]}"#;
-    assert_eq!(ledger.says("bob", put("invoices/a", lines)), "done");
+    ledger.succeeds("bob", put("invoices/a", lines));
     ledger.protect(&spaces, &[references("order"), references("lines.order")]);
     for invoice in ["invoices/b", "invoices/c"] {
-        assert_eq!(ledger.says("bob", put(invoice, r#"{"order":"1"}"#)), "done");
+        ledger.succeeds("bob", put(invoice, r#"{"order":"1"}"#));
     }
 
     for order in ["orders/1", "orders/2", "orders/3"] {
         assert_eq!(ledger.says("alice", del(order)), "fixed", "{order}");
     }
-    assert_eq!(ledger.says("alice", del("orders/4")), "done");
+    ledger.succeeds("alice", del("orders/4"));
 
     let fewer = r#"{"lines":[{"order":"3"}]}"#;
-    assert_eq!(ledger.says("bob", put("invoices/a", fewer)), "done");
-    assert_eq!(ledger.says("alice", del("orders/2")), "done");
+    ledger.succeeds("bob", put("invoices/a", fewer));
+    ledger.succeeds("alice", del("orders/2"));
     assert_eq!(ledger.says("alice", del("orders/3")), "fixed");
 
     let together = |changes: &[Value]| json!({"transact": {"do": changes}});
     let mut changes = vec![del("orders/1"), del("invoices/b")];
     assert_eq!(ledger.says("alice", together(&changes)), "fixed");
     changes.push(del("invoices/c"));
-    assert_eq!(ledger.says("alice", together(&changes)), "done");
+    ledger.succeeds("alice", together(&changes));
 }
 
 #[test]
@@ -168,7 +164,7 @@ fn a_record_is_not_deleted_if_a_reference_to_it_cannot_be_seen() {
     let mut ledger = ledger();
     let spaces = [forgettable("invoices/"), shared("orders/")];
     ledger.protect(&spaces, &[references("order")]);
-    assert_eq!(ledger.says("alice", put("orders/1", "{}")), "done");
+    ledger.succeeds("alice", put("orders/1", "{}"));
     assert_eq!(ledger.says("alice", del("orders/1")), "fixed");
 }
 
@@ -177,9 +173,9 @@ fn records_that_were_closed_before_the_count_protect_the_targets_of_their_time()
     let mut ledger = ledger();
     let spaces = [shared("invoices/"), shared("orders/")];
     ledger.protect(&spaces, &[]);
-    assert_eq!(ledger.says("alice", put("orders/1", "{}")), "done");
+    ledger.succeeds("alice", put("orders/1", "{}"));
     let invoice = put("invoices/2026/1", r#"{"order":"1"}"#);
-    assert_eq!(ledger.says("alice", invoice), "done");
+    ledger.succeeds("alice", invoice);
 
     let all = std::mem::replace(&mut ledger.members, ["alice", "bob"].map(Arc::from).into());
     ledger.close_and_confirm("invoices/2026/");
@@ -188,10 +184,10 @@ fn records_that_were_closed_before_the_count_protect_the_targets_of_their_time()
 
     ledger.protect(&spaces, &[references("order")]);
     for order in ["orders/1", "orders/2", "orders/2"] {
-        assert_eq!(ledger.says("alice", put(order, "{}")), "done");
+        ledger.succeeds("alice", put(order, "{}"));
     }
     assert_eq!(ledger.says("alice", del("orders/1")), "fixed");
-    assert_eq!(ledger.says("alice", del("orders/2")), "done");
+    ledger.succeeds("alice", del("orders/2"));
 }
 
 #[test]
@@ -234,7 +230,7 @@ fn a_vote_removes_only_the_records_of_own_spaces() {
     ledger.protect(&[shared("orders/"), packs.clone(), own("notes/")], &[]);
     let part = ledger.write_pack();
     for key in ["orders/1", "notes/1"] {
-        assert_eq!(ledger.says("alice", put(key, "{}")), "done");
+        ledger.succeeds("alice", put(key, "{}"));
     }
 
     // Bob may still rely on an order from the time when he could write them.
@@ -260,13 +256,10 @@ fn without_a_rulebook_a_vote_removes_only_what_no_other_company_can_write() {
         ("alice", "shared/", &["alice", "bob"], json!({})),
         ("bob", "theirs/", &["everybody"], json!({})),
     ] {
-        assert_eq!(ledger.says(owner, create(prefix, writers, more)), "done");
-        assert_eq!(
-            ledger.says("alice", put(&format!("{prefix}1"), "{}")),
-            "done"
-        );
+        ledger.succeeds(owner, create(prefix, writers, more));
+        ledger.succeeds("alice", put(&format!("{prefix}1"), "{}"));
     }
-    assert_eq!(ledger.says("stranger", put("theirs/junk", "{}")), "done");
+    ledger.succeeds("stranger", put("theirs/junk", "{}"));
 
     for account in ["alice", ""] {
         ledger.vote_to_remove(Operation::RemoveAccount(account.into()));
@@ -293,8 +286,8 @@ fn only_a_new_reader_of_a_moved_field_lets_its_part_go() {
     ledger.protect(&[packs(&[], &moved)], &[]);
     assert_eq!(ledger.says("bob", put("packs/1", WITHOUT_PART)), "denied");
     assert_eq!(ledger.says("bob", del("packs/1")), "denied");
-    assert_eq!(ledger.says("bob", put("packs/1", &pack(""))), "done");
-    assert_eq!(ledger.says("carol", put("packs/1", WITHOUT_PART)), "done");
+    ledger.succeeds("bob", put("packs/1", &pack("")));
+    ledger.succeeds("carol", put("packs/1", WITHOUT_PART));
 }
 
 #[test]
@@ -305,7 +298,7 @@ fn a_field_that_has_become_fixed_is_not_erased_while_the_record_has_it() {
 
     ledger.protect(&[packs(&[], &[("holder", &["contact!"])])], &[]);
     assert_eq!(ledger.forgets("bob", &part), "fixed");
-    assert_eq!(ledger.says("bob", put("packs/1", WITHOUT_PART)), "done");
+    ledger.succeeds("bob", put("packs/1", WITHOUT_PART));
     assert_eq!(ledger.forgets("bob", &part), "done");
 }
 

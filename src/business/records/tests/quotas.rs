@@ -24,14 +24,6 @@ fn flood(
     (done, results.pop().expect("one result for each operation"))
 }
 
-fn word(outcome: &Outcome) -> &'static str {
-    if outcome.is_postponed() {
-        "postponed"
-    } else {
-        code_name(outcome.code).expect("a known code")
-    }
-}
-
 /// Returns a key that is charged 400 `key_bytes`.
 fn key(who: &str, number: usize) -> String {
     format!("{who:_<8}{number:0264}")
@@ -40,7 +32,7 @@ fn key(who: &str, number: usize) -> String {
 #[test]
 fn the_default_limit_has_room_for_28_million_keys_of_24_bytes() {
     let mut ledger = Ledger::of(3, Records::new());
-    assert_eq!(ledger.says("bob", put(&"k".repeat(24), "1")), "done");
+    ledger.succeeds("bob", put(&"k".repeat(24), "1"));
     let mut resources = ledger.records.usage().resources.into_iter();
     let keys = resources.find(|it| it.resource == Resource::KeyBytes);
     let count = keys.expect("a resource of records").limit / ledger.used(Resource::KeyBytes, "bob");
@@ -106,7 +98,7 @@ fn partners_use_up_their_sponsors_share_and_take_it_along_to_the_next() {
     }
     assert_eq!(done, (27_000 + 4_000) / 400);
     assert_eq!(ledger.says("bob", put(&key("b", 0), "")), "full");
-    assert_eq!(ledger.says("alice", put(&key("a", 0), "")), "done");
+    ledger.succeeds("alice", put(&key("a", 0), ""));
 
     // Carol's keys fill the rest of Alice's share, which frees as much of the common room.
     Arc::make_mut(&mut ledger.partners).set("carol", "alice");
@@ -137,11 +129,11 @@ fn a_member_gets_the_common_room_but_not_another_share() {
     assert_eq!(ledger.says("other stranger", put(&key("s", 9), "")), "full");
 
     // At the limit, a member can still update and delete, and a vote can still write.
-    assert_eq!(ledger.says("bob", put(&key("b", 0), "new")), "done");
+    ledger.succeeds("bob", put(&key("b", 0), "new"));
     assert_eq!(ledger.says("bob", put(&key("a", 0), "taken over")), "full");
-    assert_eq!(ledger.says("bob", del(&key("b", 0))), "done");
-    assert_eq!(ledger.says("bob", put(&key("b", 500), "")), "done");
-    assert_eq!(ledger.says("vote", put(&key("v", 0), "")), "done");
+    ledger.succeeds("bob", del(&key("b", 0)));
+    ledger.succeeds("bob", put(&key("b", 500), ""));
+    ledger.succeeds("vote", put(&key("v", 0), ""));
     ledger.shares.set(Resource::KeyBytes, "alice", Some(6_000));
     assert_eq!(
         flood(&mut ledger, "alice", 200, |it| put(&key("c", it), "")).0,
@@ -177,7 +169,7 @@ fn a_ledger_that_one_member_exhausted_before_the_upgrade_has_room_for_the_others
     for mut ledger in [ledger.reloaded(), ledger] {
         assert_eq!(ledger.says("bob", space("more/", &["bob"])), "full");
         assert_eq!(ledger.says("bob", put("s0/k", "1")), "full");
-        assert_eq!(ledger.says("bob", del("s0/k")), "done");
+        ledger.succeeds("bob", del("s0/k"));
         assert_eq!(
             flood(&mut ledger, "alice", 9, |it| space(
                 &format!("t{it}/"),
@@ -194,7 +186,7 @@ fn a_ledger_that_one_member_exhausted_before_the_upgrade_has_room_for_the_others
             0
         );
         assert_eq!(ledger.history("s0/k").len(), 2);
-        assert_eq!(ledger.says("bob", put("s0/k", &long)), "done");
+        ledger.succeeds("bob", put("s0/k", &long));
     }
 }
 
@@ -212,7 +204,7 @@ fn a_forgettable_value_is_charged_at_its_maximum_size_until_it_is_erased() {
         ledger.used(Resource::StoredBytes, "bob"),
         versions + 3 * 131_072
     );
-    ledger.does("alice", json!({"forget": {"key": "p/1"}}));
+    ledger.does("alice", forget("p/1"));
     assert_eq!(
         ledger.reloaded().used(Resource::StoredBytes, "bob"),
         versions
@@ -233,10 +225,7 @@ fn a_size_class_is_removed_with_its_version() {
 
     let mut ledger = Ledger::of(4, Records::new());
     let rules = json!({"forgettable": true, "keep_versions": 2});
-    assert_eq!(
-        ledger.says("alice", create("f/", &["alice"], rules)),
-        "done"
-    );
+    ledger.succeeds("alice", create("f/", &["alice"], rules));
 
     let digest = format!("forgettable:{}", Digest::ZERO);
     let write = with_size_class(&bytes(&put("f/1", &digest)), 1).expect("a class fits");
@@ -246,7 +235,7 @@ fn a_size_class_is_removed_with_its_version() {
     assert_eq!(versions_with_class(&ledger), [2, 3]);
 
     let clear = json!({"clear_space": {"prefix": "f/"}});
-    assert_eq!(ledger.says("vote", clear), "done");
+    ledger.succeeds("vote", clear);
     assert!(versions_with_class(&ledger).is_empty());
 }
 
@@ -294,7 +283,7 @@ fn work_is_bounded_for_an_operation_and_divided_within_a_block() {
     // Short rows next to a long one are cheap, whether they are read or written.
     let near = |it| put(&format!("{}/{it}", key("k", 7)), "");
     assert_eq!(flood(&mut ledger, "bob", 600, near).0, 600);
-    assert_eq!(ledger.says("bob", deletes(20)), "done");
+    ledger.succeeds("bob", deletes(20));
 }
 
 #[test]
@@ -400,11 +389,8 @@ fn a_purged_key_is_charged_until_its_expiry_row_is_gone() {
             ledger.does("bob", put("x/1", "v"));
             ledger.does("bob", del("x/1"));
             let creation = create("x/", &["alice"], json!({"evict": evict}));
-            assert_eq!(ledger.says("alice", creation), "done");
-            assert_eq!(
-                ledger.says("alice", json!({"remove_space": {"prefix": "x/"}})),
-                "done"
-            );
+            ledger.succeeds("alice", creation);
+            ledger.succeeds("alice", json!({"remove_space": {"prefix": "x/"}}));
             assert_eq!(
                 ledger.reloaded().used(Resource::StoredBytes, "bob"),
                 round * want
@@ -448,9 +434,9 @@ fn any_operation(rng: &mut ChaCha8Rng) -> (&'static str, Vec<u8>) {
         7 => json!({"remove_space": {"prefix": prefix}}),
         8 => json!({"clear_space": {"prefix": prefix}}),
         9 => json!({"remove_account": {"account": (["alice", "bob", ""][versions % 3])}}),
-        10..13 => json!({"forget": {"key": key}}),
+        10..13 => forget(&key),
         13..19 => del(&key),
-        19..22 => json!({"transact": {"do": [del(&key), put("x", "1")]}}),
+        19..22 => transact([del(&key), put("x", "1")]),
         22..31 => put(&key, &format!("forgettable:{}", Digest::ZERO)),
         _ => put(&key, &"v".repeat([0, 50, 5_000][versions % 3])),
     };

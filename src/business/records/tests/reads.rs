@@ -12,7 +12,7 @@ fn get(key: &str) -> (&'static str, Vec<u8>) {
 fn with_long_values() -> Ledger {
     let mut ledger = Ledger::new();
     for key in ["a", "b"] {
-        assert_eq!(ledger.says("alice", put(key, &key.repeat(LONG))), "done");
+        ledger.succeeds("alice", put(key, &key.repeat(LONG)));
     }
     ledger
 }
@@ -30,7 +30,7 @@ fn results_of_one_value_share_its_bytes_within_a_block_and_between_blocks() {
 
 #[test]
 fn a_read_sees_every_earlier_write_of_its_block() {
-    let transact = json!({"transact": {"do": [put("a", "2")]}});
+    let transact = transact([put("a", "2")]);
     let writes = [put("a", "1"), transact, del("a")].map(|it| ("alice", bytes(&it)));
     let mut block = vec![get("a")];
     block.extend(writes.into_iter().flat_map(|write| [write, get("a")]));

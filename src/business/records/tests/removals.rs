@@ -39,10 +39,6 @@ fn owners(ledger: &Ledger) -> Vec<String> {
     spaces.iter().map(|space| space.owner.to_string()).collect()
 }
 
-fn remove_account(account: &str) -> Value {
-    json!({"remove_account": {"account": account}})
-}
-
 fn evict(prefix: &str) -> Value {
     create(prefix, &["alice"], json!({"evict": true}))
 }
@@ -88,7 +84,7 @@ fn one_vote_removes_a_members_spaces_and_entries_over_several_blocks() {
     );
     let used = [Resource::KeyBytes, Resource::StoredBytes, Resource::Spaces];
     assert_eq!(used.map(|it| ledger.used(it, "bob")), [0, 14 + 3 + 128, 0]);
-    assert_eq!(ledger.says("bob", put("late", "1")), "done");
+    ledger.succeeds("bob", put("late", "1"));
 }
 
 #[test]
@@ -212,7 +208,7 @@ fn short_spaces_cannot_take_a_members_prefix_and_one_vote_removes_them_all() {
         ],
     );
     settle(&mut ledger);
-    assert_eq!(ledger.says("alice", space("invoices/", &["alice"])), "done");
+    ledger.succeeds("alice", space("invoices/", &["alice"]));
 }
 
 #[test]
@@ -295,7 +291,7 @@ fn changing_a_joint_space_takes_all_its_owners() {
     assert_eq!(ledger.does("bob", owner("bob")).bytes, "waiting for alice");
     assert_eq!(ledger.says("bob", put("s/1", "1")), "denied");
     assert_eq!(ledger.does("bob", open()).bytes, "");
-    assert_eq!(ledger.says("bob", put("s/1", "1")), "done");
+    ledger.succeeds("bob", put("s/1", "1"));
     assert_eq!(ledger.does("bob", open()).bytes, "waiting for alice");
     assert_eq!(owners(&ledger), ["alice,bob"]);
 

@@ -59,7 +59,7 @@ fn numbers_rise_as_in_a_model_that_forgets_no_key() {
                 0..=2 => ("bob", queue(prefix)),
                 3 => ("vote", json!({"remove_space": {"prefix": prefix}})),
                 4 => ("vote", json!({"clear_space": {"prefix": prefix}})),
-                5 => ("vote", json!({"remove_account": {"account": "bob"}})),
+                5 => ("vote", remove_account("bob")),
                 _ => {
                     ledger.time_us += 31 * 86_400 * SECOND;
                     ledger = ledger.reloaded();
@@ -76,7 +76,7 @@ fn numbers_rise_as_in_a_model_that_forgets_no_key() {
 fn ascending_keys_and_the_keys_of_other_regions_begin_at_1() {
     let mut ledger = Ledger::of(4, Records::new());
     for prefix in ["queue/", "quiet/"] {
-        assert_eq!(ledger.says("alice", queue(prefix)), "done");
+        ledger.succeeds("alice", queue(prefix));
     }
     use_up(&mut ledger, (0..300).map(|it| format!("queue/{it:05}")));
     assert_eq!(count_rows(&ledger, b"vqueue/"), 16);
@@ -89,7 +89,7 @@ fn ascending_keys_and_the_keys_of_other_regions_begin_at_1() {
         ("alice/1", 1),
         ("00a", 3),
     ] {
-        assert_eq!(ledger.says("alice", put(key, "v")), "done");
+        ledger.succeeds("alice", put(key, "v"));
         assert_eq!(number(&ledger, key), Some(expected), "{key}");
     }
 }
@@ -99,10 +99,10 @@ fn removed_spaces_leave_a_bounded_number_of_rows() {
     let mut ledger = Ledger::of(4, Records::new());
     for round in 0..10 {
         let prefix = format!("s{round}/");
-        assert_eq!(ledger.says("bob", queue(&prefix)), "done");
+        ledger.succeeds("bob", queue(&prefix));
         use_up(&mut ledger, (0..20).map(|it| format!("{prefix}{it}")));
         let remove = json!({"remove_space": {"prefix": prefix}});
-        assert_eq!(ledger.says("bob", remove), "done");
+        ledger.succeeds("bob", remove);
         assert_eq!([b"v", b"t"].map(|it| count_rows(&ledger, it)), [16, 1]);
     }
 }
@@ -112,10 +112,10 @@ fn a_space_inherits_a_number_that_strangers_cannot_raise() {
     let mut ledger = Ledger::of(4, Records::new());
     // The first nine keys merge into the range from `c` to `k`.
     use_up(&mut ledger, ('c'..='z').map(String::from));
-    assert_eq!(ledger.says("alice", queue("e/")), "done");
+    ledger.succeeds("alice", queue("e/"));
     use_up(&mut ledger, ["d", "f"].into_iter().map(String::from));
     for (key, expected) in [("d", 5), ("e/1", 3), ("f", 5)] {
-        assert_eq!(ledger.says("alice", put(key, "v")), "done");
+        ledger.succeeds("alice", put(key, "v"));
         assert_eq!(number(&ledger, key), Some(expected), "{key}");
     }
 }

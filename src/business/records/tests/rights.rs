@@ -13,7 +13,7 @@ fn only_its_writers_write_in_a_space_and_the_refusal_names_space_and_owner() {
         ("e/", "everybody", [true; 6]),
     ];
     for (prefix, writer, may) in spaces {
-        assert_eq!(ledger.says("bob", space(prefix, &[writer])), "done");
+        ledger.succeeds("bob", space(prefix, &[writer]));
         let signers = [
             "alice",
             "alice/app",
@@ -25,7 +25,7 @@ fn only_its_writers_write_in_a_space_and_the_refusal_names_space_and_owner() {
         for (who, may) in signers.into_iter().zip(may) {
             let key = format!("{prefix}{who}");
             let cas = json!({"cas": {"key": key, "old": "1", "new": "2"}});
-            let all = json!({"transact": {"do": [put("open", "1"), put(&key, "3")]}});
+            let all = transact([put("open", "1"), put(&key, "3")]);
             for operation in [put(&key, "1"), cas, all, del(&key)] {
                 let want = if may { "done" } else { "denied" };
                 assert_eq!(ledger.says(who, operation), want, "{who} in {prefix}");
@@ -36,7 +36,7 @@ fn only_its_writers_write_in_a_space_and_the_refusal_names_space_and_owner() {
     let want = "space m/ of bob: the signer is none of its writers";
     assert_eq!((refused.code, &refused.bytes[..]), (6, want.as_bytes()));
     for outside in ["m", "m0", "l/x"] {
-        assert_eq!(ledger.says("stranger", put(outside, "1")), "done");
+        ledger.succeeds("stranger", put(outside, "1"));
     }
 }
 
@@ -226,7 +226,6 @@ fn a_forgettable_space_takes_digests_and_its_owner_has_them_forgotten() {
     ledger.does("alice", space("q/", &["bob"]));
     let digest = |value: &str| stand_in(b"p/1", &[7; 32], value.as_bytes());
     let stored = |value| put("p/1", str::from_utf8(&digest(value)).expect("text"));
-    let forget = |key| json!({"forget": {"key": key}});
     assert_ne!(digest("Ann"), stand_in(b"p/2", &[7; 32], b"Ann"));
     for (who, operation, want) in [
         ("bob", put("p/1", "Ann"), "forgettable"),
@@ -283,13 +282,13 @@ fn the_keys_of_a_members_tables_are_its_own_from_the_beginning() {
 fn a_full_state_accepts_only_deletes_until_format_3() {
     let mut ledger = Ledger::new();
     ledger.records.draft.rows_bytes_max = 50;
-    assert_eq!(ledger.says("bob", put("a", "1")), "done");
+    ledger.succeeds("bob", put("a", "1"));
     assert_eq!(ledger.says("bob", put("b", "1")), "full");
-    let both = json!({"transact": {"do": [del("a"), put("b", "1")]}});
+    let both = transact([del("a"), put("b", "1")]);
     assert_eq!(ledger.says("bob", both), "full");
-    assert_eq!(ledger.says("bob", del("a")), "done");
+    ledger.succeeds("bob", del("a"));
     assert_eq!(ledger.says("bob", put("b", "1")), "full");
     // Format 3 replaces this check with quotas.
     ledger.format = 3;
-    assert_eq!(ledger.says("bob", put("b", "1")), "done");
+    ledger.succeeds("bob", put("b", "1"));
 }

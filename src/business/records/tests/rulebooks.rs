@@ -90,7 +90,7 @@ impl Ledger {
         }
         self.reloaded();
 
-        let code = code_name(outcome.code).expect("a known code");
+        let code = word(&outcome);
         format!("{code}: {}", outcome.bytes.escape_ascii())
     }
 
@@ -116,6 +116,14 @@ impl Ledger {
         let existing = Vec::from_iter(prefixes.filter_map(|prefix| self.stored_terms(prefix)));
         proposal.basis = RulebookProposal::basis_of(number, &existing);
         Operation::ProposeRulebook(Box::new(proposal))
+    }
+
+    pub(super) fn declaring(&self, spaces: &[SpaceTerms], declarations: Declarations) -> Operation {
+        let Operation::ProposeRulebook(mut proposal) = self.proposal(spaces) else {
+            unreachable!("it is a proposal");
+        };
+        proposal.declarations = Some(declarations);
+        Operation::ProposeRulebook(proposal)
     }
 
     fn propose_spaces(&mut self, proposer: &str, spaces: &[SpaceTerms]) -> OpenRulebook {
@@ -188,7 +196,7 @@ fn a_rulebook_takes_effect_with_the_approval_of_the_last_member_that_it_names() 
         assert_eq!(ledger.stored_terms(&space.prefix).as_ref(), Some(space));
     }
     assert_eq!(ledger.used(Resource::Spaces, "bob"), 1);
-    assert_eq!(ledger.says("carol/shop", put("orders/1", "1")), "done");
+    ledger.succeeds("carol/shop", put("orders/1", "1"));
     assert_eq!(ledger.says("carol/shop", put("orders/1", "2")), "rule");
 
     let text = ledger.newest(RULEBOOK).expect("a version");
@@ -216,7 +224,7 @@ fn only_identity_keys_take_part_and_nobody_writes_the_entries_directly() {
     }
 
     for signer in ["alice", "vote"] {
-        let transact = json!({"transact": {"do": [put(RULEBOOK, "forged")]}});
+        let transact = transact([put(RULEBOOK, "forged")]);
         assert_eq!(ledger.says(signer, put(RULEBOOK, "forged")), "denied");
         assert_eq!(ledger.says(signer, transact), "denied");
     }
@@ -244,7 +252,7 @@ fn members_that_are_known_by_their_numbers_propose_and_approve() {
 
     let strict = ruled(terms("a/", "alice", &["alice"]), &["new > 0"]);
     ledger.adopt(&members[..2], &[strict]);
-    assert_eq!(ledger.says("alice", put("a/1", "5")), "done");
+    ledger.succeeds("alice", put("a/1", "5"));
 
     // Removing the rule takes three of the four.
     let relaxed = terms("a/", "alice", &["alice"]);
@@ -278,10 +286,9 @@ fn a_rulebook_that_overfills_the_buffer_changes_no_page_before_its_last_check() 
     // Purging these keys removes 9 MB of rows, which would fill the buffer twice.
     for prefix in prefixes {
         let keys = Vec::from_iter((0..750).map(|number| format!("{prefix}{number:0998}")));
-        let puts = keys.iter().map(|key| ("bob", bytes(&put(key, "x"))));
-        let deletions = keys.iter().map(|key| ("bob", bytes(&del(key))));
-        let results = ledger.block(&Vec::from_iter(puts.chain(deletions)));
-        assert!(results.iter().all(|result| result.code == 0));
+        let puts = keys.iter().map(|key| put(key, "x"));
+        let deletions = keys.iter().map(|key| del(key));
+        ledger.all_succeed("bob", puts.chain(deletions));
     }
 
     let spaces = prefixes.map(|prefix| terms(prefix, "alice", &["bob"]));
@@ -337,7 +344,7 @@ fn loosening_a_used_space_takes_the_vote_that_it_takes_without_a_rulebook() {
     for (edit, needs_vote) in edits {
         let mut ledger = four();
         ledger.adopt(&["alice", "bob"], &[strict()]);
-        assert_eq!(ledger.says("bob", put("a/1", "5")), "done");
+        ledger.succeeds("bob", put("a/1", "5"));
 
         let mut changed = strict();
         edit(&mut changed);
@@ -351,7 +358,7 @@ fn joint_owners_get_the_right_to_weaken_the_first_rules_of_their_space() {
     let mut ledger = four();
     let joint = terms("bob/j/", "alice,bob", &["alice"]);
     ledger.adopt(&["alice", "bob"], &[ruled(joint.clone(), &["new > 0"])]);
-    assert_eq!(ledger.says("alice", put("bob/j/1", "5")), "done");
+    ledger.succeeds("alice", put("bob/j/1", "5"));
 
     ledger.adopt(&["alice", "bob"], &[ruled(joint, &["new > 1"])]);
     ledger.adopt(&["alice", "bob"], &[terms("bob/j/", "alice", &["alice"])]);
@@ -367,14 +374,14 @@ fn a_rulebook_that_fails_at_its_last_space_changes_nothing() {
     let open = ledger.propose_spaces("alice", &spaces);
     ledger.approve("alice", &open);
 
-    assert_eq!(ledger.says("stranger", put("z/1", "in the way")), "done");
+    ledger.succeeds("stranger", put("z/1", "in the way"));
     let expected = "occupied: at z/: the prefix has entries, or too many deleted ones";
     assert_eq!(ledger.approve("bob", &open), expected);
     assert_eq!(ledger.result("bob", &ledger.proposal(&spaces)), expected);
     assert_eq!(ledger.records.spaces.len(), 0);
 
     // The proposal stays open, and succeeds once the entry is gone.
-    assert_eq!(ledger.says("stranger", del("z/1")), "done");
+    ledger.succeeds("stranger", del("z/1"));
     assert_eq!(ledger.approve("bob", &open), "done: in effect as version 1");
 }
 
@@ -417,7 +424,7 @@ fn a_plan_is_outdated_by_a_change_of_its_spaces_the_rulebook_or_its_needed_appro
 
     let mut ledger = four();
     let planned = ledger.proposal(&[after]);
-    assert_eq!(ledger.says("alice", space("a/", &["dave"])), "done");
+    ledger.succeeds("alice", space("a/", &["dave"]));
     assert_eq!(ledger.result("alice", &planned), OUTDATED);
 }
 
@@ -587,7 +594,7 @@ fn a_protected_space_keeps_its_closed_books_and_their_erasures_when_its_owner_is
 
     let value = format!("forgettable:{}", "a".repeat(64));
     for key in ["people/old/1", "people/old/2", "people/new"] {
-        assert_eq!(ledger.says("alice", put(key, &value)), "done");
+        ledger.succeeds("alice", put(key, &value));
     }
     ledger.close_and_confirm("people/old/");
     let forget = |key: &'static str| Operation::Forget(key.into());
@@ -623,7 +630,7 @@ fn only_a_rulebook_can_set_more_than_4096_bytes_of_rules() {
 
     ledger.adopt(&["alice", "bob"], &[large]);
     assert_eq!(ledger.says("bob", put("a/1", "127")), "rule");
-    assert_eq!(ledger.says("bob", put("a/1", "128")), "done");
+    ledger.succeeds("bob", put("a/1", "128"));
 }
 
 #[test]
@@ -635,7 +642,7 @@ fn a_space_changes_how_it_stores_values_only_while_it_is_unused() {
 
     ledger.adopt(&["alice", "bob"], std::slice::from_ref(&forgettable));
     ledger.adopt(&["alice", "bob"], &[plain]);
-    assert_eq!(ledger.says("bob", put("a/1", "x")), "done");
+    ledger.succeeds("bob", put("a/1", "x"));
 
     let result = ledger.result("alice", &ledger.proposal(&[forgettable]));
     let why = "a space that has had entries cannot change how it stores them";
@@ -682,11 +689,11 @@ fn an_owner_corrects_a_space_alone_until_its_first_entry_even_if_that_has_expire
         for correction in &corrections {
             let mut ledger = Ledger::of(created, Records::new());
             let creation = create("a/", &["alice"], settings.clone());
-            assert_eq!(ledger.says("alice", creation), "done");
+            ledger.succeeds("alice", creation);
 
             if is_used {
-                assert_eq!(ledger.says("alice", put("a/1", "x")), "done");
-                assert_eq!(ledger.says("alice", del("a/1")), "done");
+                ledger.succeeds("alice", put("a/1", "x"));
+                ledger.succeeds("alice", del("a/1"));
                 for _ in 0..3 {
                     ledger.time_us += DAY;
                     ledger.block(&[]);
@@ -704,11 +711,11 @@ fn an_owner_corrects_a_space_alone_until_its_first_entry_even_if_that_has_expire
 #[test]
 fn keys_that_were_removed_before_a_space_existed_do_not_count_as_its_entries() {
     let mut ledger = four();
-    assert_eq!(ledger.says("bob", put("a/1", "x")), "done");
-    assert_eq!(ledger.says("bob", del("a/1")), "done");
+    ledger.succeeds("bob", put("a/1", "x"));
+    ledger.succeeds("bob", del("a/1"));
 
     let once = create("a/", &["alice"], json!({"mode": "once"}));
-    assert_eq!(ledger.says("alice", once), "done");
+    ledger.succeeds("alice", once);
     let loosen = change("a/", json!({"mode": "change"}));
-    assert_eq!(ledger.says("alice", loosen), "done");
+    ledger.succeeds("alice", loosen);
 }

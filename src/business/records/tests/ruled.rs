@@ -34,10 +34,6 @@ fn set_rules(replaces: u32, rules: &[(&str, &str)]) -> Value {
     json!({"set_rules": {"prefix": "r/", "replaces": replaces, "rules": listed(rules)}})
 }
 
-fn transact(changes: impl IntoIterator<Item = Value>) -> Value {
-    json!({"transact": {"do": Vec::from_iter(changes)}})
-}
-
 fn owned_by(owner: &str) -> Value {
     change("r/", json!({ "owner": owner }))
 }
@@ -49,7 +45,7 @@ fn remove() -> Value {
 /// Returns a ledger on which Alice owns the space `r/` with these rules.
 fn with_rules(rules: &[(&str, &str)]) -> Ledger {
     let mut ledger = Ledger::of(3, Records::new());
-    assert_eq!(ledger.says("alice", ruled("r/", rules)), "done");
+    ledger.succeeds("alice", ruled("r/", rules));
     ledger
 }
 
@@ -62,7 +58,7 @@ fn verdict(ledger: &mut Ledger, who: &str, operation: Value) -> String {
     let text = String::from_utf8_lossy(&outcome.bytes);
     match text.strip_prefix("space r/ of alice: rule ") {
         Some(rejection) if outcome.code == Code::Rule as u16 => rejection.to_owned(),
-        Some(_) | None => code_name(outcome.code).expect("a known code").to_owned(),
+        Some(_) | None => word(&outcome).to_owned(),
     }
 }
 
@@ -213,18 +209,18 @@ fn both(ledger: &mut Ledger, operation: Value) -> &'static str {
 #[test]
 fn an_accomplice_does_not_help_to_weaken_earlier_rules() {
     let mut ledger = with_rules(&[POSITIVE]);
-    assert_eq!(ledger.says("alice", owned_by("alice,bob")), "done");
+    ledger.succeeds("alice", owned_by("alice,bob"));
     assert_eq!(both(&mut ledger, set_rules(1, &[])), "needs_vote");
     assert_eq!(both(&mut ledger, set_rules(1, &[POSITIVE, ODD])), "done");
     assert_eq!(both(&mut ledger, set_rules(2, &[ODD])), "needs_vote");
     assert_eq!(both(&mut ledger, remove()), "needs_vote");
 
     // The voters may not have known about the accomplice.
-    assert_eq!(ledger.says("vote", set_rules(2, &[POSITIVE, ODD])), "done");
+    ledger.succeeds("vote", set_rules(2, &[POSITIVE, ODD]));
     assert_eq!(both(&mut ledger, set_rules(3, &[ODD])), "needs_vote");
 
     // After a vote has removed all rules, the owners can set their own.
-    assert_eq!(ledger.says("vote", set_rules(3, &[])), "done");
+    ledger.succeeds("vote", set_rules(3, &[]));
     assert_eq!(both(&mut ledger, set_rules(4, &[POSITIVE, ODD])), "done");
     assert_eq!(both(&mut ledger, set_rules(5, &[ODD])), "done");
     assert_eq!(ledger.says("bob", put("r/1", "-2")), "rule");
@@ -243,8 +239,8 @@ fn with_joint_rules(rules: &[(&str, &str)]) -> Ledger {
 fn former_owners_cannot_weaken_the_rules_that_a_sole_owner_added() {
     let mut ledger = with_joint_rules(&[ODD]);
     assert_eq!(both(&mut ledger, owned_by("alice")), "done");
-    assert_eq!(ledger.says("alice", set_rules(1, &[ODD, SMALL])), "done");
-    assert_eq!(ledger.says("alice", owned_by("alice,bob")), "done");
+    ledger.succeeds("alice", set_rules(1, &[ODD, SMALL]));
+    ledger.succeeds("alice", owned_by("alice,bob"));
     assert_eq!(both(&mut ledger, set_rules(2, &[ODD])), "needs_vote");
 }
 
@@ -254,14 +250,14 @@ fn the_right_to_weaken_ends_for_good_when_a_joint_owner_leaves() {
         let current = ledger.ask(Query::Rules("r/".into(), None)).rules;
         current.expect("a set of rules").to_json()["joint_owners"].take()
     };
-    let removal = json!({"remove_account": {"account": "bob"}});
+    let removal = remove_account("bob");
     for leaving in [owned_by("alice"), removal] {
         let mut ledger = with_joint_rules(&[ODD]);
         assert_eq!(both(&mut ledger, owned_by("alice,bob")), "done");
         assert_eq!(joint_owners(&ledger), "alice,bob");
-        assert_eq!(ledger.says("vote", leaving), "done");
+        ledger.succeeds("vote", leaving);
         ledger = ledger.reloaded();
-        assert_eq!(ledger.says("alice", owned_by("alice,bob")), "done");
+        ledger.succeeds("alice", owned_by("alice,bob"));
         assert_eq!(joint_owners(&ledger), Value::Null);
         assert_eq!(both(&mut ledger, set_rules(1, &[])), "needs_vote");
     }
@@ -271,7 +267,7 @@ fn the_right_to_weaken_ends_for_good_when_a_joint_owner_leaves() {
 fn removing_an_unwritten_space_counts_as_weakening_its_rules() {
     let mut ledger = with_rules(&[POSITIVE]);
     assert_eq!(ledger.says("alice", remove()), "needs_vote");
-    assert_eq!(ledger.says("vote", remove()), "done");
+    ledger.succeeds("vote", remove());
     assert_eq!(both(&mut with_joint_rules(&[ODD]), remove()), "done");
     assert_eq!(with_rules(&[]).says("alice", remove()), "done");
 }
@@ -280,8 +276,7 @@ fn removing_an_unwritten_space_counts_as_weakening_its_rules() {
 fn codes(ledger: &mut Ledger, operations: &[(&str, Value)]) -> Vec<&'static str> {
     let encoded = operations.iter().map(|(who, it)| (*who, bytes(it)));
     let outcomes = ledger.block(&Vec::from_iter(encoded));
-    let name = |it: &Outcome| code_name(it.code).filter(|_| !it.is_postponed());
-    Vec::from_iter(outcomes.iter().map(|it| name(it).unwrap_or("later")))
+    Vec::from_iter(outcomes.iter().map(word))
 }
 
 #[test]
@@ -290,7 +285,7 @@ fn an_owner_cannot_hold_up_a_writer_by_changing_the_rules_in_every_block() {
     ledger.does("bob", ruled("b/", &[POSITIVE]));
     ledger.time_us += MINUTE;
     for (number, expected) in [
-        (1, ["done", "later", "later", "done"]),
+        (1, ["done", "postponed", "postponed", "done"]),
         (2, ["done", "rule", "done", "done"]),
     ] {
         let block = [
@@ -314,7 +309,7 @@ fn rejected_rules_leave_the_common_room_to_others() {
     let mut ledger = Ledger::of(3, Records::with_limits(100_000, 20_000, 16));
     ledger.does("alice", space("r/", &["alice"]));
     let filler = put("taken/1", &"x".repeat(16_000));
-    assert_eq!(ledger.says("alice", filler), "done");
+    ledger.succeeds("alice", filler);
     let block = [
         ("alice", ruled("taken/", &rules)),
         ("alice", set_rules(0, &rules)),
@@ -332,8 +327,8 @@ fn a_version_in_a_recreated_space_does_not_appear_to_have_met_the_earlier_rules(
         ("alice", space("r/", &["alice"])),
         ("alice", put("r/1", "-1")),
     ];
-    assert_eq!(codes(&mut ledger, &block), ["done", "done", "later"]);
-    assert_eq!(ledger.says("alice", put("r/1", "-1")), "done");
+    assert_eq!(codes(&mut ledger, &block), ["done", "done", "postponed"]);
+    ledger.succeeds("alice", put("r/1", "-1"));
     let (key, version) = ("r/1".into(), None);
     let answer = ledger.ask(Query::Provenance { key, version });
     assert_eq!(messages(&answer), [""; 0]);
@@ -348,7 +343,7 @@ fn joint_owners_weaken_their_own_rules_only_together() {
     assert_eq!(other.bytes, "waiting for alice");
     assert_eq!(ledger.says("alice", put("r/1", "20")), "rule");
     assert_eq!(ledger.does("bob", set_rules(1, &[POSITIVE])).bytes, "");
-    assert_eq!(ledger.says("alice", put("r/1", "20")), "done");
+    ledger.succeeds("alice", put("r/1", "20"));
 
     assert_eq!(both(&mut ledger, owned_by("alice")), "done");
     assert_eq!(ledger.says("alice", set_rules(2, &[])), "needs_vote");
@@ -364,7 +359,7 @@ fn each_version_belongs_to_the_rules_that_it_met() {
     };
     let write = |who, value| (who, put("r/1", value));
     let created = block(&[("alice", ruled("r/", &[POSITIVE])), write("bob", "20")]);
-    assert_eq!(created, ["done", "later"]);
+    assert_eq!(created, ["done", "postponed"]);
     let added = block(&[
         write("bob", "20"),
         ("alice", set_rules(1, &[POSITIVE, SMALL])),
@@ -372,13 +367,13 @@ fn each_version_belongs_to_the_rules_that_it_met() {
         write("vote", "2"),
         ("alice", put("elsewhere", "1")),
     ]);
-    assert_eq!(added, ["done", "done", "later", "rule", "done"]);
+    assert_eq!(added, ["done", "done", "postponed", "rule", "done"]);
     let ended = block(&[
         write("bob", "2"),
         ("vote", set_rules(2, &[])),
         write("bob", "-1"),
     ]);
-    assert_eq!(ended, ["done", "done", "later"]);
+    assert_eq!(ended, ["done", "done", "postponed"]);
     assert_eq!(block(&[write("bob", "-1")]), ["done"]);
 
     for (version, expected) in [
@@ -468,38 +463,38 @@ fn rules_are_charged_until_they_are_replaced_or_their_account_is_removed() {
     };
     let long = format!("new != '{}'", "x".repeat(3_000));
     assert_eq!(ledger.says("alice", ruled("r/", &[("a", &long)])), "full");
-    assert_eq!(ledger.says("alice", ruled("r/", &[POSITIVE])), "done");
+    ledger.succeeds("alice", ruled("r/", &[POSITIVE]));
     let stored_form = 2 + 3 + POSITIVE.0.len() + POSITIVE.1.len();
     assert_eq!(used(&ledger)[0], 32 * stored_form as u64);
     let more = set_rules(1, &[POSITIVE, ("a", &long)]);
     assert_eq!(ledger.says("alice", more), "full");
 
     // The numbers continue when a space is created again, and its earlier rules do not return.
-    assert_eq!(ledger.says("vote", remove()), "done");
+    ledger.succeeds("vote", remove());
     assert_eq!(used(&ledger)[0], 0);
-    assert_eq!(ledger.says("alice", space("r/", &["bob"])), "done");
+    ledger.succeeds("alice", space("r/", &["bob"]));
     ledger = ledger.reloaded();
-    assert_eq!(ledger.says("bob", put("r/1", "-1")), "done");
-    assert_eq!(ledger.says("alice", set_rules(2, &[SMALL])), "done");
-    assert_eq!(ledger.says("alice", ruled("k/", &[ODD])), "done");
-    assert_eq!(ledger.says("alice", ruled("j/", &[ODD])), "done");
+    ledger.succeeds("bob", put("r/1", "-1"));
+    ledger.succeeds("alice", set_rules(2, &[SMALL]));
+    ledger.succeeds("alice", ruled("k/", &[ODD]));
+    ledger.succeeds("alice", ruled("j/", &[ODD]));
     ledger.does("alice", change("j/", json!({"owner": "bob"})));
     ledger.does("bob", change("j/", json!({"owner": "bob"})));
 
     // Only the rules of the space that Bob has taken over remain.
-    let removal = json!({"remove_account": {"account": "alice"}});
-    assert_eq!(ledger.says("vote", removal), "done");
+    let removal = remove_account("alice");
+    ledger.succeeds("vote", removal);
     ledger = ledger.reloaded();
     assert_eq!(ledger.ask(Query::Rules("k/".into(), None)).rules, None);
     assert_eq!(
         messages(&ledger.ask(Query::Rules("r/".into(), None))),
         [""; 0]
     );
-    assert_eq!(ledger.says("bob", put("r/1", "20")), "done");
+    ledger.succeeds("bob", put("r/1", "20"));
     assert_eq!(ledger.says("bob", put("j/1", "2")), "rule");
     let clear = json!({"clear_space": {"prefix": "j/"}});
-    assert_eq!(ledger.says("vote", clear), "done");
-    ledger.does("vote", json!({"remove_account": {"account": "alice"}}));
+    ledger.succeeds("vote", clear);
+    ledger.does("vote", remove_account("alice"));
     assert_eq!(used(&ledger.reloaded()), [0, 0]);
 }
 
@@ -508,26 +503,13 @@ fn removing_an_account_does_not_revive_the_rules_of_a_former_space() {
     // The owner who asks last pays, so Alice pays for the second set and Bob for the later ones.
     let mut ledger = with_joint_rules(&[]);
     ledger.does("bob", set_rules(1, &[POSITIVE]));
-    assert_eq!(ledger.says("alice", set_rules(1, &[POSITIVE])), "done");
+    ledger.succeeds("alice", set_rules(1, &[POSITIVE]));
     assert_eq!(both(&mut ledger, set_rules(2, &[POSITIVE, ODD])), "done");
     assert_eq!(both(&mut ledger, remove()), "done");
-    ledger.does("vote", json!({"remove_account": {"account": "bob"}}));
+    ledger.does("vote", remove_account("bob"));
     ledger = ledger.reloaded();
-    assert_eq!(ledger.says("bob", put("r/1", "-2")), "done");
+    ledger.succeeds("bob", put("r/1", "-2"));
     let at = |height| ledger.ask(Query::Rules("r/".into(), Some(Moment::Height(height))));
     assert!(at(8).are_rules_dropped);
     assert_eq!(messages(&at(10)), [""; 0]);
-}
-
-#[test]
-fn an_agreement_meets_the_rules_with_all_its_signers() {
-    let mut ledger = with_rules(&[("both", "signed('alice') && signed('bob')")]);
-    assert_eq!(ledger.says("alice", put("r/1", "1")), "rule");
-    let changes = json!({"do": [put("r/1", "1")]});
-    for (party, expected) in [("alice/shop", "rule"), ("bob/shop", "done")] {
-        let propose = json!({"propose": {"parties": [party], "seconds": 60, "transact": changes}});
-        let id = String::from_utf8(ledger.does("alice", propose).bytes.into()).expect("hex");
-        let accept = json!({"accept": {"id": id, "transact": changes}});
-        assert_eq!(ledger.says(party, accept), expected);
-    }
 }

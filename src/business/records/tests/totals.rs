@@ -48,13 +48,10 @@ impl Ledger {
     /// Has alice propose a rulebook with `totals`, and bob and her approve it. Returns the last
     /// result, or the first rejection.
     pub(super) fn declare_totals(&mut self, spaces: &[SpaceTerms], totals: Vec<Total>) -> String {
-        let Operation::ProposeRulebook(mut proposal) = self.proposal(spaces) else {
-            unreachable!("it is a proposal");
-        };
         let declared = spaces.iter().map(|space| (space.prefix.clone(), vec![]));
-        proposal.declarations = Some(Declarations::new(declared).with_totals(totals));
+        let proposal = self.declaring(spaces, Declarations::new(declared).with_totals(totals));
 
-        let result = self.result("alice", &Operation::ProposeRulebook(proposal));
+        let result = self.result("alice", &proposal);
         if !result.starts_with("done") {
             return result;
         }
@@ -123,9 +120,7 @@ fn filled(count: usize) -> Ledger {
     ledger.declare_over_moves(&[]);
 
     let write = |number| movement(&format!("old/{number}"), &format!("{number}"), 1, "open");
-    let writes = (0..count).map(|number| ("bob", bytes(&write(number))));
-    let outcomes = ledger.block(&Vec::from_iter(writes));
-    assert!(outcomes.iter().all(|outcome| outcome.code == 0));
+    ledger.all_succeed("bob", (0..count).map(write));
     ledger
 }
 
@@ -199,8 +194,7 @@ fn a_new_total_is_counted_in_steps_and_cannot_be_read_until_then() {
 fn closed_records_are_counted_or_prevent_a_total() {
     let mut ledger = filled(600);
     let total = sum(0, None);
-    let close = json!({"close": {"prefix": "moves/old/"}});
-    assert_eq!(ledger.says("vote", close), "done");
+    ledger.succeeds("vote", close("moves/old/"));
     ledger.declare_over_moves(std::slice::from_ref(&total));
 
     ledger.confirm_at_both("moves/old/");
@@ -348,7 +342,7 @@ fn random_change(rng: &mut ChaCha8Rng) -> Value {
 
 fn random_operation(rng: &mut ChaCha8Rng) -> Vec<u8> {
     let operation = match rng.random_range(0..4) {
-        0 => json!({"transact": {"do": [random_change(rng), random_change(rng)]}}),
+        0 => transact([random_change(rng), random_change(rng)]),
         1 => {
             let key = format!("{MOVES}c/{}", rng.random_range(0..60));
             json!({"update": {"set": [{"keys": [key], "fields": r#"{"state":"paid"}"#}]}})
@@ -423,8 +417,7 @@ fn totals_equal_a_recount_after_every_block() {
                         ledger.block(&[]);
                     }
                     model.check(&ledger);
-                    let close = json!({"close": {"prefix": "moves/a/"}});
-                    assert_eq!(ledger.says("vote", close), "done");
+                    ledger.succeeds("vote", close("moves/a/"));
                     ledger.confirm_at_both("moves/a/");
                     model.closed.push("a/".into());
                     model.has_highest_since_closing = model.declares_highest();
@@ -437,7 +430,7 @@ fn totals_equal_a_recount_after_every_block() {
                         model.has_highest_since_closing &= model.declares_highest();
                     }
                 }
-                (_, 3) => _ = ledger.says("vote", json!({"remove_account": {"account": "bob"}})),
+                (_, 3) => _ = ledger.says("vote", remove_account("bob")),
                 (_, 4) => ledger = ledger.reloaded(),
                 (_, 5) => {
                     let mut chunks = ledger.records.snapshot(8 << 10).chunks.map(Ok);

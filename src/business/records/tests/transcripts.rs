@@ -233,8 +233,7 @@ impl Scenario {
                 let name = format!("<agreement-{}>", self.variables.len() - others + 1);
                 self.variables.push((name, text.clone()));
             }
-            let postponed = outcome.is_postponed().then_some("postponed");
-            let code = postponed.or(code_name(outcome.code)).expect("a known code");
+            let code = word(&outcome);
             output.push(format!("{code} {text}").trim_end().to_owned());
         }
         output

@@ -24,10 +24,6 @@ fn bytes_in(vector: &Value) -> Vec<u8> {
     hex::decode(text(vector, "bytes")).expect("hex")
 }
 
-fn encoded(operation: Operation) -> Vec<u8> {
-    operation.to_bytes().expect("within the limits")
-}
-
 #[test]
 fn only_the_values_of_the_named_fields_change() {
     for vector in vectors("records") {
@@ -87,13 +83,7 @@ fn an_update_has_one_encoding_and_damaged_ones_execute_safely() {
         assert!(ledger.records.check_under(format_4, &whole).is_err());
         assert_eq!(ledger.records.reach_under(format_4, &whole), Reach::Unknown);
 
-        let block = Vec::from_iter((0..400).map(|_| ("alice", damaged(&whole, &mut rng))));
-        ledger.block(&block);
-        for (_, changed) in block {
-            if let Ok(operation) = Operation::from_bytes(&changed) {
-                assert_eq!(bytes(&operation.to_json()), changed);
-            }
-        }
+        ledger.execute_damaged(&whole, &mut rng);
     }
     ledger.reloaded();
 
@@ -113,7 +103,7 @@ fn members_do_not_admit_the_fields_of_a_confidential_record() {
     let update = Update::from(FieldSet::new(["_pa", "_private/alice/1"], TO_BOB));
     let proposal = Proposal::of_update([Who::Member("bob".into())].into(), 60, update.clone());
     for operation in [Operation::Update(update), Operation::Propose(proposal)] {
-        let operation = encoded(operation);
+        let operation = encoded(&operation);
         assert!(
             Records::new()
                 .check_under(LedgerRules::new(5, 0), &operation)
@@ -148,10 +138,7 @@ fn with_packs(count: usize, rules: &[&str]) -> (Ledger, Vec<Bytes>) {
         .enumerate()
         .map(|(index, rule)| json!({"message": index.to_string(), "expression": rule}));
     let terms = json!({"rules": Vec::from_iter(rules)});
-    assert_eq!(
-        ledger.says("alice", create("packs/", &["alice", "bob"], terms)),
-        "done"
-    );
+    ledger.succeeds("alice", create("packs/", &["alice", "bob"], terms));
     ledger.does("alice", put("batches/B1", r#"{"product":"aspirin"}"#));
 
     let mut keys = Vec::new();
@@ -183,7 +170,7 @@ fn one_agreement_hands_over_5000_typed_records_with_random_keys() {
     let update = Update::from(FieldSet::new(keys, TO_BOB).only_if(FROM_ALICE));
 
     let proposal = Proposal::of_update([Who::Member("bob".into())].into(), 60, update.clone());
-    let proposal = encoded(Operation::Propose(
+    let proposal = encoded(&Operation::Propose(
         proposal.with_title("Pallet 17").expect("short"),
     ));
     assert!(proposal.len() <= 128 << 10, "{}", proposal.len());
@@ -198,7 +185,7 @@ fn one_agreement_hands_over_5000_typed_records_with_random_keys() {
     let lines = Vec::from_iter(groups.iter().map(|group| group.describe("packs")));
     assert_eq!(lines, ["holder: alice → bob, 5000 packs"]);
 
-    let acceptance = encoded(Operation::acceptance_of(&agreement));
+    let acceptance = encoded(&Operation::acceptance_of(&agreement));
     let accepted = ledger.block(&[("bob", acceptance)]).remove(0);
     let written = update.resolve(&accepted.bytes).expect("it has executed");
 
@@ -222,17 +209,11 @@ fn an_update_that_needs_the_common_room_waits_for_it_and_delays_no_other_account
     );
     let numbers = json!({"n": Vec::from_iter(0..70)}).to_string();
     let costly = |count: usize| {
-        encoded(Operation::Update(
+        encoded(&Operation::Update(
             FieldSet::new(keys[..count].to_vec(), &numbers).into(),
         ))
     };
-    let words = |outcomes: Vec<Outcome>| {
-        let word = |outcome: &Outcome| {
-            let postponed = outcome.is_postponed().then_some("postponed");
-            postponed.or(code_name(outcome.code)).expect("a known code")
-        };
-        Vec::from_iter(outcomes.iter().map(word))
-    };
+    let words = |outcomes: Vec<Outcome>| Vec::from_iter(outcomes.iter().map(word));
 
     // An update that can never fit is rejected, instead of being postponed for ever.
     assert_eq!(words(ledger.block(&[("alice", costly(400))])), ["rule"]);
@@ -259,7 +240,7 @@ fn short_updates_of_long_records_are_bounded_in_an_operation_and_in_a_block() {
         ledger.does("alice", put(key, &long));
     }
     let set = |keys: &[String], fields: &str| {
-        encoded(Operation::Update(
+        encoded(&Operation::Update(
             FieldSet::new(keys.to_vec(), fields).into(),
         ))
     };
@@ -270,7 +251,7 @@ fn short_updates_of_long_records_are_bounded_in_an_operation_and_in_a_block() {
     let futile = Proposal::of_update([Who::Member("bob".into())].into(), 60, futile);
     for (operation, reason) in [
         (
-            encoded(Operation::Propose(futile)),
+            encoded(&Operation::Propose(futile)),
             "at most 2 MiB together",
         ),
         (set(&keys, TO_BOB), "at most 2 MiB together"),

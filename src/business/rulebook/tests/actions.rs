@@ -4,8 +4,8 @@ use bytes::Bytes;
 use consortium_blocks::time;
 
 use super::derived::CONSTRUCTION;
-use super::parse;
-use crate::{Availability, PrivateWrite, Rulebook, View};
+use super::{assert_refused, parse};
+use crate::{Availability, PrivateWrite, View};
 
 /// Notes, and the start of the space `jobs` to which they refer.
 const JOBS: &str = "edition = 2
@@ -88,8 +88,7 @@ fn a_label_or_unit_that_could_mislead_is_refused() {
         ("columns = ['day', 'day']", "twice"),
         ("totals.t.count = 'notes'\namount = 't'", "is a total"),
     ] {
-        let error = Rulebook::parse(&format!("{JOBS}{rest}")).expect_err(rest);
-        assert!(error.message.contains(part), "{rest}: {error}");
+        assert_refused(&format!("{JOBS}{rest}"), part);
     }
 }
 
@@ -112,8 +111,7 @@ fn an_action_that_cannot_work_is_refused() {
         ),
         ("asks = ['day'], when = 'now > 0'", "cannot use now"),
     ] {
-        let error = Rulebook::parse(&with_action(settings)).expect_err(settings);
-        assert!(error.message.contains(part), "{settings}: {error}");
+        assert_refused(&with_action(settings), part);
     }
 
     for (settings, part) in [

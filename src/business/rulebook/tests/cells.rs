@@ -1,7 +1,6 @@
 //! Totals of lines, and totals that are kept per field and month.
 
-use super::parse;
-use crate::Rulebook;
+use super::{assert_passes, assert_refused};
 
 const POOL: &str = r#"
 edition = 2
@@ -46,12 +45,6 @@ fn moving(key: &str, day: &str, quantity: i64) -> String {
         new.day = '{day}'
         new.lines = [{{ kind = 'eur', quantity = {quantity} }}, {{ kind = 'crate', quantity = 1 }}]"
     )
-}
-
-#[track_caller]
-fn assert_passes(text: &str) {
-    let report = parse(text).check();
-    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
 }
 
 #[test]
@@ -152,7 +145,6 @@ fn a_total_or_a_reading_that_would_have_no_cell_is_refused() {
         ("totals.pieces", unrelated, "no cell in common"),
         ("rules.open =", action, "an action cannot"),
     ] {
-        let error = Rulebook::parse(&POOL.replacen(old, new, 1)).unwrap_err();
-        assert!(error.to_string().contains(expected), "{new}: {error}");
+        assert_refused(&POOL.replacen(old, new, 1), expected);
     }
 }

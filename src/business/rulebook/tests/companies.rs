@@ -2,8 +2,8 @@
 
 use consortium_records::Who;
 
-use super::{checked, parse};
-use crate::{Rulebook, Space};
+use super::{assert_refused, checked, parse};
+use crate::Space;
 
 const GROUPS: &str = "groups = { founders = ['bob', 'alice'], banks = ['bob', 'carol'] }";
 
@@ -94,8 +94,7 @@ fn a_name_with_two_meanings_is_refused() {
         ),
     ] {
         let text = text(top, &format!("owner = 'alice'\n{space}"));
-        let error = Rulebook::parse(&format!("edition = 2\n{text}")).unwrap_err();
-        assert!(error.to_string().contains(why), "{error}");
+        assert_refused(&format!("edition = 2\n{text}"), why);
     }
 
     let rule = "owner = 'alice'\nrules.r = 'signed(\"founders/desk\")'";

@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::parse;
+use super::{assert_passes, assert_refused, parse};
 use crate::{Incomplete, PrivateWrite, Rulebook, View};
 
 pub(super) const CONSTRUCTION: &str =
@@ -26,12 +26,6 @@ fields.order = { refers_to = 'orders' }
 
 fn with_orders(rest: &str) -> String {
     format!("{ORDERS}{rest}\n")
-}
-
-#[track_caller]
-fn assert_passes(text: &str) {
-    let report = parse(text).check();
-    assert!(report.is_ok() && report.passed > 0, "{report:#?}");
 }
 
 #[test]
@@ -65,8 +59,7 @@ fn the_building_project_passes_its_check_and_a_certificate_has_two_inputs() {
 
 #[test]
 fn the_pallet_pool_passes_its_check() {
-    let report = parse(include_str!("../../../../examples/pallets/rulebook.toml")).check();
-    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
+    let report = assert_passes(include_str!("../../../../examples/pallets/rulebook.toml"));
     assert_eq!(report.warnings, []);
 }
 
@@ -239,8 +232,7 @@ fn a_definition_that_cannot_work_or_would_leak_is_refused() {
             "give order fixed = true",
         ),
     ] {
-        let error = Rulebook::parse(&with_orders(&rest)).expect_err(&rest);
-        assert!(error.message.contains(part), "{rest}: {error}");
+        assert_refused(&with_orders(&rest), part);
     }
 }
 

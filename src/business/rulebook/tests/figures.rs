@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::parse;
+use super::{assert_passes, assert_refused, parse};
 use crate::{Month, Rulebook, Tallies, View};
 
 const POOL: &str = r#"
@@ -141,8 +141,7 @@ fn a_formula_has_no_month_if_a_later_write_could_change_it() {
     assert!(!figures(&rulebook, Some("2026-12"), "").contains("due"));
 
     let text = text.replace("available[k]", r#"due[k].upToMonth("2026-12")"#);
-    let error = Rulebook::parse(&text).unwrap_err().to_string();
-    assert!(error.contains("due has no months"), "{error}");
+    assert_refused(&text, "due has no months");
 }
 
 #[test]
@@ -191,8 +190,7 @@ fn a_rule_sees_the_figure_that_a_reader_gets() {
         step("3", "2027-02-01", 4),
         step("4", "2027-02-01", 9),
     );
-    let report = parse(&text).check();
-    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
+    assert_passes(&text);
 }
 
 #[test]
@@ -205,13 +203,11 @@ fn a_formula_uses_only_the_numbers_of_its_own_record() {
         ("fees + get(key).overdraft", "cannot call get"),
     ] {
         let text = POOL.replace("fees + fees", formula);
-        let error = Rulebook::parse(&text).unwrap_err().to_string();
-        assert!(error.contains(message), "{formula}: {error}");
+        assert_refused(&text, message);
     }
 
     let text = POOL.replace("available[k]", "available");
-    let error = Rulebook::parse(&text).unwrap_err().to_string();
-    assert!(error.contains("as available[VALUE]"), "{error}");
+    assert_refused(&text, "as available[VALUE]");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
-use super::{EVERYTHING, PACKS, parse, with_space};
+use super::{EVERYTHING, PACKS, assert_passes, assert_refused, parse, with_space};
 use crate::{Rulebook, TEXT_BYTES_MAX};
 
 type TextOfSize<'a> = &'a dyn Fn(usize) -> String;
@@ -196,8 +196,7 @@ fn each_limit_admits_its_value_and_no_more() {
     ];
     for (text, limit, part) in limits {
         parse(&text(limit));
-        let error = Rulebook::parse(&text(limit + 1)).expect_err(part);
-        assert!(error.message.contains(part), "{error}");
+        assert_refused(&text(limit + 1), part);
     }
 }
 
@@ -270,7 +269,6 @@ fn manual_example() -> &'static str {
 
 #[test]
 fn the_example_of_the_manual_passes_its_check() {
-    let report = parse(manual_example()).check();
-    assert!(report.is_ok() && report.passed == 1, "{report:?}");
+    let report = assert_passes(manual_example());
     assert_eq!(report.warnings, []);
 }

@@ -44,3 +44,18 @@ pub(crate) fn checked(text: &str) -> Report {
 fn with_space(rest: &str) -> String {
     format!("[spaces.s]\nowner = 'alice'\n{rest}\n")
 }
+
+/// Checks that `text` is refused with a message that contains `part`.
+#[track_caller]
+fn assert_refused(text: &str, part: &str) {
+    let error = Rulebook::parse(text).expect_err(text);
+    assert!(error.message.contains(part), "{error}\n{text}");
+}
+
+/// Checks that `text` has no problem, and that its only case passes.
+#[track_caller]
+fn assert_passes(text: &str) -> Report {
+    let report = parse(text).check();
+    assert!(report.is_ok() && report.passed == 1, "{report:#?}");
+    report
+}

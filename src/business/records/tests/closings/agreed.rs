@@ -10,28 +10,16 @@ fn agree(prefix: &str) -> Value {
     json!({"agree_to_closing": {"prefix": prefix}})
 }
 
-fn forget(key: &str) -> Value {
-    json!({"forget": {"key": key}})
-}
-
-/// Executes `operations` in one block, in which they must all succeed.
-fn all_done(ledger: &mut Ledger, who: &str, operations: impl Iterator<Item = Value>) {
-    let operations = Vec::from_iter(operations.map(|operation| (who, bytes(&operation))));
-    for outcome in ledger.block(&operations) {
-        assert_eq!(outcome.code, 0, "{outcome:?}");
-    }
-}
-
 /// Returns a ledger of format 5 on which alice has written `count` keys under `f/old/`, in a
 /// forgettable space with `more` fields.
 fn forgettable(count: usize, mut more: Value) -> Ledger {
     let mut ledger = Ledger::of(5, Records::new());
     more["forgettable"] = true.into();
-    assert_eq!(ledger.says("alice", create("f/", &["alice"], more)), "done");
+    ledger.succeeds("alice", create("f/", &["alice"], more));
 
     let value = format!("forgettable:{}", "a".repeat(64));
     let puts = (0..count).map(|number| put(&format!("f/old/{number:04}"), &value));
-    all_done(&mut ledger, "alice", puts);
+    ledger.all_succeed("alice", puts);
     ledger
 }
 
@@ -40,14 +28,14 @@ fn a_needed_record_in_a_later_batch_ends_the_request() {
     let mut ledger = Ledger::of(7, Records::new());
     let rule = json!({"message": "known", "expression": "get('a/1/' + new) != null"});
     let reading = json!({"create_space": {"prefix": "b/", "writers": ["bob"], "rules": [rule]}});
-    assert_eq!(ledger.says("alice", space("a/", &["alice"])), "done");
-    assert_eq!(ledger.says("bob", reading), "done");
+    ledger.succeeds("alice", space("a/", &["alice"]));
+    ledger.succeeds("bob", reading);
     let long = json!("v".repeat(50_000)).to_string();
     for number in 0..30 {
         let write = put(&format!("a/1/{number}"), &long);
-        assert_eq!(ledger.says("alice", write), "done");
+        ledger.succeeds("alice", write);
     }
-    assert_eq!(ledger.says("bob", put("b/1", r#""7""#)), "done");
+    ledger.succeeds("bob", put("b/1", r#""7""#));
 
     let prefix = Bytes::from("a/1/");
     let close = Operation::Close(prefix.clone());
@@ -91,7 +79,7 @@ fn all_writers_are_awaited_if_a_prefix_is_too_large_to_examine() {
         let mut ledger = Ledger::of(5, Records::new());
         ledger.does("alice", space("a/", &["alice", "bob"]));
         let puts = (0..24).map(|number| put(&format!("a/large/{}", number % keys), &value));
-        all_done(&mut ledger, "alice", puts);
+        ledger.all_succeed("alice", puts);
 
         let waiting = ledger.does("alice", close("a/large/"));
         assert_eq!(waiting.bytes, "waiting for bob");
@@ -99,7 +87,7 @@ fn all_writers_are_awaited_if_a_prefix_is_too_large_to_examine() {
         assert_eq!(ledger.source().requests()[0].awaited, ["bob"]);
         assert_eq!(ledger.source().closings(), []);
 
-        assert_eq!(ledger.says("bob", agree("a/large/")), "done");
+        ledger.succeeds("bob", agree("a/large/"));
         assert_eq!(ledger.source().requests(), []);
         assert_eq!(ledger.source().closings(), [ledger.closing(b"a/large/")]);
     }
@@ -112,10 +100,10 @@ fn a_removed_writer_is_awaited_if_it_has_signed_in_the_examined_part_of_a_large_
     ledger.does("alice", space("a/", &["alice", "bob"]));
     ledger.does("bob", put("a/large/0", "x"));
     let puts = (1..25).map(|number| put(&format!("a/large/{number}"), &value));
-    all_done(&mut ledger, "alice", puts);
+    ledger.all_succeed("alice", puts);
 
     let removal = json!({"change_space": {"prefix": "a/", "remove_writers": ["bob"]}});
-    assert_eq!(ledger.says("alice", removal), "done");
+    ledger.succeeds("alice", removal);
     let waiting = ledger.does("alice", close("a/large/"));
     assert_eq!(waiting.bytes, "waiting for bob");
     assert!(ledger.records.counted_work() < OPERATION_WORK);
@@ -127,15 +115,15 @@ fn an_account_has_at_most_64_requests() {
     ledger.does("alice", space("a/", &["bob"]));
     let prefixes = Vec::from_iter((0..65).map(|number| format!("a/{number}/")));
     let puts = prefixes.iter().map(|prefix| put(prefix, "x"));
-    all_done(&mut ledger, "bob", puts);
+    ledger.all_succeed("bob", puts);
 
     let closes = prefixes[..64].iter().map(|prefix| close(prefix));
-    all_done(&mut ledger, "alice", closes);
+    ledger.all_succeed("alice", closes);
     assert_eq!(ledger.says("alice", close("a/64/")), "full");
-    assert_eq!(ledger.says("alice", close("a/0/")), "done");
+    ledger.succeeds("alice", close("a/0/"));
 
-    assert_eq!(ledger.says("bob", cancel("a/0/")), "done");
-    assert_eq!(ledger.says("alice", close("a/64/")), "done");
+    ledger.succeeds("bob", cancel("a/0/"));
+    ledger.succeeds("alice", close("a/64/"));
 }
 
 #[test]
@@ -144,15 +132,15 @@ fn closing_and_cancelling_in_a_loop_leaves_no_pages_rows_or_charges_behind() {
     let keep = json!({"keep_versions": 2, "keep_seconds": 1_000_000});
     ledger.does("alice", create("a/", &["alice"], keep));
     let key = format!("a/{}", "k".repeat(100));
-    all_done(&mut ledger, "alice", (0..2).map(|_| put(&key, "x")));
+    ledger.all_succeed("alice", (0..2).map(|_| put(&key, "x")));
     let entries = ledger.records.entries().count();
     let key_bytes = ledger.used(Resource::KeyBytes, "alice");
 
     // Each of these prefixes cuts the tree in other places.
     for length in 2..key.len() {
-        assert_eq!(ledger.says("alice", close(&key[..length])), "done");
-        assert_eq!(ledger.says("alice", cancel(&key[..length])), "done");
-        assert_eq!(ledger.says("alice", put(&key, "x")), "done");
+        ledger.succeeds("alice", close(&key[..length]));
+        ledger.succeeds("alice", cancel(&key[..length]));
+        ledger.succeeds("alice", put(&key, "x"));
     }
 
     let added = ledger.reloaded().records.entries().count() - entries;
@@ -186,7 +174,7 @@ fn a_cancellation_that_takes_several_blocks_is_bounded_and_drops_nothing() {
     let mut ledger = forgettable(3000, json!({}));
     ledger.does("alice", close("f/old/"));
     let forgets = (0..3000).map(|number| forget(&format!("f/old/{number:04}")));
-    all_done(&mut ledger, "alice", forgets);
+    ledger.all_succeed("alice", forgets);
 
     let [alice, bob] = ["alice", "bob"].map(|who| (who, ledger.confirmation(b"f/old/", Some(who))));
     ledger.block(&[alice, bob, ("alice", bytes(&cancel("f/old/")))]);
@@ -198,14 +186,14 @@ fn a_cancellation_that_takes_several_blocks_is_bounded_and_drops_nothing() {
 
         // A client drives it by repeating the operation.
         ledger = ledger.reloaded();
-        assert_eq!(ledger.says("alice", cancel("f/old/")), "done");
+        ledger.succeeds("alice", cancel("f/old/"));
         blocks += 1;
     }
     assert!(blocks > 0, "the erasures fit into one block");
 
     assert_eq!(ledger.records.removals.len(), 0);
     assert!(ledger.history("f/old/2999")[0].is_forgotten);
-    assert_eq!(ledger.says("alice", del("f/old/2999")), "done");
+    ledger.succeeds("alice", del("f/old/2999"));
 }
 
 #[test]
@@ -219,11 +207,11 @@ fn a_rule_sees_the_true_time_of_every_key_while_they_are_being_dropped() {
     assert!(source.is_dropped(b"f/old/0000"));
     assert!(!source.is_dropped(b"f/old/1999"));
     let ends = ["f/old/0000", "f/old/1999"];
-    all_done(&mut ledger, "alice", ends.into_iter().map(forget));
+    ledger.all_succeed("alice", ends.into_iter().map(forget));
 
     ledger.reach(b"f/old/", Phase::Closed);
     let mut ledger = ledger.reloaded();
-    assert_eq!(ledger.says("alice", forget("f/old/1998")), "done");
+    ledger.succeeds("alice", forget("f/old/1998"));
 
     let times = |ledger: &Ledger| {
         let entries = ledger.records.entries();

@@ -89,14 +89,6 @@ fn fetch_from(archive: &Archive) -> impl Fn(&PageId) -> Option<Bytes> {
     |id| archive.get(&id.digest).cloned()
 }
 
-fn encoded(operation: &Operation) -> Vec<u8> {
-    operation.to_bytes().expect("within bounds")
-}
-
-fn close(prefix: &str) -> Value {
-    json!({"close": {"prefix": prefix}})
-}
-
 /// Returns the verified pages of `query` up to the first that cannot be proved, and the reason.
 fn proved(
     source: &Source,
@@ -124,12 +116,11 @@ fn proved(
 /// Returns a ledger whose space `a/` has two versions of `count` keys under `a/old/`.
 fn filled(records: Records, count: usize, space: Value) -> Ledger {
     let mut ledger = Ledger::of(4, records);
-    assert_eq!(ledger.says("alice", create("a/", &["bob"], space)), "done");
+    ledger.succeeds("alice", create("a/", &["bob"], space));
     let value = "v".repeat(200);
-    let write = |number| ("bob", bytes(&put(&format!("a/old/{number}"), &value)));
+    let write = |number| put(&format!("a/old/{number}"), &value);
     for _ in 0..2 {
-        let outcomes = ledger.block(&Vec::from_iter((0..count).map(write)));
-        assert!(outcomes.iter().all(|outcome| outcome.code == 0));
+        ledger.all_succeed("bob", (0..count).map(write));
     }
     ledger
 }
@@ -284,13 +275,13 @@ fn members_erase_the_values_of_frozen_keys_and_release_those_of_dropped_ones() {
         (floor, is_released(&*reader, key))
     };
     assert_eq!(status(&ledger, b"f/1"), (Some(1), false));
-    ledger.does("alice", json!({"forget": {"key": "f/1"}}));
+    ledger.does("alice", forget("f/1"));
     assert_eq!(touched(&mut ledger), ["f/1"]);
     assert_eq!(status(&ledger, b"f/1"), (Some(3), false));
     ledger.block(&["alice", "bob"].map(|it| (it, ledger.confirmation(b"f/", Some(it)))));
     assert_eq!(touched(&mut ledger), ["f/1", "f/2", "f/"]);
     assert_eq!(status(&ledger, b"f/2"), (None, true));
-    ledger.does("alice", json!({"forget": {"key": "f/2"}}));
+    ledger.does("alice", forget("f/2"));
     assert_eq!(touched(&mut ledger), ["f/2"]);
     assert_eq!(status(&ledger, b"f/1"), (Some(3), true));
     assert_eq!(status(&ledger, b"f/2"), (Some(u64::MAX), true));
@@ -413,13 +404,7 @@ fn damaged_operations_anchors_and_pages_are_harmless() {
         bytes(&close("a/b")),
         ledger.confirmation(b"a/old/", Some("é")),
     ] {
-        let block = Vec::from_iter((0..300).map(|_| ("alice", damaged(&whole, &mut rng))));
-        ledger.block(&block);
-        for (_, changed) in block {
-            if let Ok(operation) = Operation::from_bytes(&changed) {
-                assert_eq!(bytes(&operation.to_json()), changed);
-            }
-        }
+        ledger.execute_damaged(&whole, &mut rng);
     }
     ledger.reloaded();
 }
