@@ -11,6 +11,7 @@
 //! succeeded. Corruption is reported with its location. This module does not interpret the data and
 //! makes no protocol decisions.
 
+mod absent;
 mod commit;
 mod error;
 mod follow;
@@ -28,6 +29,7 @@ mod store;
 mod tables;
 mod verify;
 
+pub use absent::{remove_if_present, unless_absent};
 pub use commit::{CommitHelper, GroupCommit, GroupOptions};
 pub use error::LogError;
 pub use follow::Follower;
@@ -47,8 +49,8 @@ pub use store::{Store, StoreError, StoreId};
 pub use tables::Tapped;
 pub use tables::{
     Batch, Direction, KEY_BYTES_MAX, Range, Row, TableError, TableOptions, Tables, TablesReport,
-    VALUE_BYTES_MAX, check_engine, damaged_tables, engines, open_tables, remade_tables,
-    remove_tables, verify_tables,
+    VALUE_BYTES_MAX, check_engine, copy_tables, damaged_tables, engines, open_tables,
+    remade_tables, remove_tables, verify_tables,
 };
 pub use tables::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE, pages_need_verification};
 pub use tables::{TemporaryRows, TemporaryTable};

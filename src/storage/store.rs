@@ -97,7 +97,6 @@ pub enum StoreError {
 pub struct Store {
     dir: PathBuf,
     id: StoreId,
-    fresh: bool,
     _lock: File,
 }
 
@@ -113,26 +112,21 @@ impl Store {
         fs::create_dir_all(dir).map_err(failed(dir))?;
         let lock = lock(dir)?;
 
-        match Self::read_id(dir) {
-            Ok(id) => Ok(Self {
-                dir: dir.into(),
-                id,
-                fresh: false,
-                _lock: lock,
-            }),
+        let id = match Self::read_id(dir) {
             // Writing a new ID is safe even if the old ID file was lost. An existing log then fails
             // to open, because its files contain the old ID.
             Err(StoreError::Missing { path }) => {
                 replace_file(&path, id_text(fresh, None).as_bytes()).map_err(failed(&path))?;
-                Ok(Self {
-                    dir: dir.into(),
-                    id: fresh,
-                    fresh: true,
-                    _lock: lock,
-                })
+                fresh
             }
-            Err(other) => Err(other),
-        }
+            read => read?,
+        };
+
+        Ok(Self {
+            dir: dir.into(),
+            id,
+            _lock: lock,
+        })
     }
 
     /// Locks `dir` until the returned file is dropped, without reading its ID. Use this to move a
@@ -180,20 +174,13 @@ impl Store {
 
     /// Returns whether any process currently holds the lock on `dir`.
     pub fn is_owned(dir: &Path) -> bool {
-        match File::open(dir.join(LOCK_FILE)) {
-            Ok(file) => matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
-            Err(_) => false,
-        }
+        let file = File::open(dir.join(LOCK_FILE));
+        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 
     /// Returns the ID of the directory.
     pub fn id(&self) -> StoreId {
         self.id
-    }
-
-    /// Returns whether [`Store::open`] has just created the ID.
-    pub fn is_fresh(&self) -> bool {
-        self.fresh
     }
 
     /// Returns the path of the directory.
@@ -285,15 +272,6 @@ fn unreadable(path: PathBuf, text: &[u8]) -> StoreError {
     match first_line {
         Some(found) if found != STORE_HEAD => StoreError::OtherFormat { path, found },
         Some(_) | None => StoreError::Damaged { path },
-    }
-}
-
-/// Removes a file if it exists, and returns whether it did.
-pub(super) fn remove(path: &Path) -> io::Result<bool> {
-    match fs::remove_file(path) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error),
     }
 }
 

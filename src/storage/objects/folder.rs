@@ -18,6 +18,7 @@ use consortium_util::fs::sync_parent;
 
 use super::Listed;
 use super::store::{Depth, Store, StoreError, StoreResult, Version};
+use crate::unless_absent;
 
 /// How long to wait for another archiver's lock. The holder only needs it for one write.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +46,7 @@ impl Folder {
 
     /// Opens the file of an object, and returns it with its size.
     fn open(&self, name: &str) -> StoreResult<(File, u64)> {
-        let file = if_present(File::open(self.path(name)))?.ok_or(StoreError::Missing)?;
+        let file = unless_absent(File::open(self.path(name)))?.ok_or(StoreError::Missing)?;
         let metadata = file.metadata()?;
         if metadata.is_dir() {
             return Err(StoreError::Missing);
@@ -109,12 +110,12 @@ impl Store for Folder {
 
         // A directory is only created with its first file, and any entry can vanish meanwhile.
         while let Some(folder) = folders.pop() {
-            let Some(entries) = if_present(fs::read_dir(self.path(&folder)))? else {
+            let Some(entries) = unless_absent(fs::read_dir(self.path(&folder)))? else {
                 continue;
             };
             for entry in entries {
                 let entry = entry?;
-                let Some(metadata) = if_present(fs::metadata(entry.path()))? else {
+                let Some(metadata) = unless_absent(fs::metadata(entry.path()))? else {
                     continue;
                 };
 
@@ -143,7 +144,7 @@ impl Store for Folder {
     }
 
     fn version(&self, name: &str) -> StoreResult<Option<Version>> {
-        let metadata = if_present(fs::metadata(self.path(name)))?;
+        let metadata = unless_absent(fs::metadata(self.path(name)))?;
         Ok(metadata.filter(Metadata::is_file).map(|file| {
             let changed = (file.mtime(), file.mtime_nsec());
             Version {
@@ -182,16 +183,8 @@ impl Store for Folder {
 
     fn remove(&self, name: &str) -> StoreResult<()> {
         let path = self.path(name);
-        if_present(fs::remove_file(&path))?.ok_or(StoreError::Missing)?;
+        unless_absent(fs::remove_file(&path))?.ok_or(StoreError::Missing)?;
         Ok(sync_parent(&path)?)
-    }
-}
-
-/// Returns `None` in place of the error that a file does not exist.
-fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
     }
 }
 

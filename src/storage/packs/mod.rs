@@ -97,6 +97,10 @@ struct State<F> {
 }
 
 impl<F> State<F> {
+    fn bytes(&self) -> u64 {
+        self.packs.values().map(|pack| pack.end).sum()
+    }
+
     /// Fails if an earlier sync failed.
     fn check_not_failed(&self) -> Result<(), PackError> {
         if self.is_broken {
@@ -171,7 +175,7 @@ impl<M: Medium> Packs<M> {
 
     /// Returns the total size of the packs in bytes.
     pub fn bytes(&self) -> u64 {
-        self.state().packs.values().map(|pack| pack.end).sum()
+        self.state().bytes()
     }
 
     /// Reads a segment, or returns `None` if it is not stored.
@@ -284,7 +288,7 @@ impl<M: Medium> Packs<M> {
     /// Returns [`PackError::Io`] if a write, sync or removal fails. No intact live segment is lost.
     pub fn retain(&self, live: &BTreeSet<Digest>) -> Result<u64, PackError> {
         let mut state = self.state();
-        let before: u64 = state.packs.values().map(|pack| pack.end).sum();
+        let before = state.bytes();
 
         let mut used: BTreeMap<u64, u64> = BTreeMap::new();
         for (digest, place) in &state.segments {
@@ -342,8 +346,7 @@ impl<M: Medium> Packs<M> {
         let synced = self.medium.sync_names();
         synced.map_err(failed("directory", "sync"))?;
 
-        let after: u64 = state.packs.values().map(|pack| pack.end).sum();
-        Ok(before.saturating_sub(after))
+        Ok(before.saturating_sub(state.bytes()))
     }
 
     /// Reads every segment and removes the corrupt or unreadable ones from the index, so that they

@@ -12,6 +12,7 @@ use super::{
     Batch, Change, Direction, KEY_BYTES_MAX, Range, Row, TableError, Tables, VALUE_BYTES_MAX,
 };
 use super::{damage, free_below, guard, seal};
+use crate::unless_absent;
 
 const CHECKSUM_BYTES: usize = 4;
 /// The number of rows that `check` reads at a time.
@@ -281,10 +282,6 @@ impl Tables for Checked {
         Ok(count)
     }
 
-    fn engine_id(&self) -> &'static str {
-        self.engine().id()
-    }
-
     fn damage(&self) -> Option<String> {
         self.damage.get().map(ToString::to_string)
     }
@@ -332,10 +329,7 @@ pub(super) fn bytes_below(dir: &Path) -> std::io::Result<u64> {
             continue;
         };
         bytes += if metadata.is_dir() {
-            match bytes_below(&entry.path()) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
-                below => below?,
-            }
+            unless_absent(bytes_below(&entry.path()))?.unwrap_or(0)
         } else {
             metadata.len()
         };

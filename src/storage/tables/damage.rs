@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use consortium_util::fs::{replace_file, sync_dir};
 
-use super::super::store::remove;
+use crate::{remove_if_present, unless_absent};
 
 /// Contains a description of the damage.
 pub(super) const DAMAGED_FILE: &str = "DAMAGED";
@@ -28,11 +28,8 @@ pub(super) fn note(dir: &Path, what: &str) -> io::Result<()> {
 
 /// Returns the recorded description of the damage, if there is one.
 pub(super) fn noted(dir: &Path) -> io::Result<Option<String>> {
-    match fs::read(dir.join(DAMAGED_FILE)) {
-        Ok(what) => Ok(Some(String::from_utf8_lossy(&what).into_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    let what = unless_absent(fs::read(dir.join(DAMAGED_FILE)))?;
+    Ok(what.map(|what| String::from_utf8_lossy(&what).into_owned()))
 }
 
 /// Returns whether the tables in `dir` are marked as damaged, in which case they cannot be opened.
@@ -77,7 +74,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
     replace_file(&dir.join(REMADE_FILE), lines.as_bytes())?;
 
     // Remove the mark last, after the write above has synced the deletions.
-    remove(&dir.join(DAMAGED_FILE))?;
+    remove_if_present(&dir.join(DAMAGED_FILE))?;
     sync_dir(dir)?;
     Ok(remade.len())
 }
@@ -85,7 +82,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
 /// Clears the rebuild history after a write has failed, for example on a full disk. Damage caused
 /// by a reported failure is no evidence that the disk silently corrupts data.
 pub(super) fn clear_history(dir: &Path) -> io::Result<()> {
-    remove(&dir.join(REMADE_FILE)).map(drop)
+    remove_if_present(&dir.join(REMADE_FILE)).map(drop)
 }
 
 /// Returns how often the tables in `dir` were rebuilt in the last 24 hours.

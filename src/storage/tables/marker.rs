@@ -11,6 +11,7 @@ use std::path::Path;
 use consortium_util::fs::replace_file;
 
 use super::{TableError, failed};
+use crate::unless_absent;
 
 /// The name of the marker file.
 pub(super) const MARKER_FILE: &str = "ENGINE";
@@ -26,17 +27,9 @@ pub(super) fn check(
     tables: &[String],
 ) -> Result<Vec<String>, TableError> {
     fs::create_dir_all(dir).map_err(failed(engine, "create the directory"))?;
-    let path = dir.join(MARKER_FILE);
-    let (known, made_by) = match fs::read(&path) {
-        Ok(text) => {
-            let marker = Marker::parse(&text).ok_or_else(|| TableError::Damaged {
-                place: path.display().to_string(),
-                what: "the marker file does not match its checksum".into(),
-            })?;
-            marker.admit(dir, engine, version)?
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), version),
-        Err(error) => return Err(failed(engine, "read the marker")(error)),
+    let (known, made_by) = match Marker::load(dir, failed(engine, "read the marker"))? {
+        Some(marker) => marker.admit(dir, engine, version)?,
+        None => (Vec::new(), version),
     };
 
     let mut names = known.clone();
@@ -83,20 +76,8 @@ pub(super) fn check_engine(
 
 /// Returns the name of the engine that created `dir`, or `None` if there is no marker.
 pub(super) fn read(dir: &Path) -> Result<Option<String>, TableError> {
-    let path = dir.join(MARKER_FILE);
-    let text = match fs::read(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed("marker", "read")(error)),
-    };
-
-    match Marker::parse(&text) {
-        Some(marker) => Ok(Some(marker.engine)),
-        None => Err(TableError::Damaged {
-            place: path.display().to_string(),
-            what: "the marker file does not match its checksum".into(),
-        }),
-    }
+    let marker = Marker::load(dir, failed("marker", "read"))?;
+    Ok(marker.map(|marker| marker.engine))
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -107,6 +88,24 @@ struct Marker {
 }
 
 impl Marker {
+    /// Reads the marker in `dir`, if there is one. `unreadable` describes a failure of the disk.
+    fn load(
+        dir: &Path,
+        unreadable: impl FnOnce(io::Error) -> TableError,
+    ) -> Result<Option<Self>, TableError> {
+        let path = dir.join(MARKER_FILE);
+        let Some(text) = unless_absent(fs::read(&path)).map_err(unreadable)? else {
+            return Ok(None);
+        };
+
+        Self::parse(&text)
+            .map(Some)
+            .ok_or_else(|| TableError::Damaged {
+                place: path.display().to_string(),
+                what: "the marker file does not match its checksum".into(),
+            })
+    }
+
     fn text(&self) -> String {
         let mut text = format!("{HEAD} {}\nengine {}\n", self.version, self.engine);
         for name in &self.names {

@@ -35,7 +35,7 @@ pub use page_file::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE};
 #[cfg(any(test, feature = "testing"))]
 pub use tapped::Tapped;
 pub use temporary::{TemporaryRows, TemporaryTable};
-pub use verify::{TablesReport, verify_tables};
+pub use verify::{TablesReport, copy_tables, verify_tables};
 
 /// Tables above this size are not verified when they are opened, because startup would take
 /// minutes.
@@ -73,18 +73,11 @@ pub trait Tables: Send + Sync {
     fn size_on_disk(&self) -> Result<u64, TableError>;
 
     /// Estimates how many more bytes can be stored. This is the free disk space, plus `removed`
-    /// (the size of deleted rows) if the engine reuses the space of deleted rows. The default
-    /// implementation reports unlimited space.
-    fn room(&self, removed: u64) -> Result<u64, TableError> {
-        let _ = removed;
-        Ok(u64::MAX)
-    }
+    /// (the size of deleted rows) if the engine reuses the space of deleted rows.
+    fn room(&self, removed: u64) -> Result<u64, TableError>;
 
     /// Verifies the checksum of every row and returns the number of rows.
     fn check(&self) -> Result<u64, TableError>;
-
-    /// Returns the name of the engine.
-    fn engine_id(&self) -> &'static str;
 
     /// Describes any damage found since the tables were opened. Damaged tables reject writes and
     /// cannot be opened again.
@@ -146,11 +139,6 @@ impl Range {
             from: prefix.to_vec(),
             to,
         }
-    }
-
-    /// Returns whether the range cannot contain any key.
-    pub fn is_empty(&self) -> bool {
-        self.to.as_ref().is_some_and(|to| *to <= self.from)
     }
 }
 
@@ -341,11 +329,18 @@ pub fn check_engine(dir: &Path, engine: &str) -> Result<(), TableError> {
     marker::check_engine(dir, id, version)
 }
 
+/// Returns the name of `engine` and the version of its files, or fails if this program lacks it.
 fn required(engine: &str) -> Result<(&'static str, u32), TableError> {
-    known(engine).ok_or_else(|| TableError::NoEngine {
-        asked: engine.into(),
-        known: engines().join(", "),
-    })
+    match engine {
+        #[cfg(feature = "sled")]
+        sled::ENGINE => Ok((sled::ENGINE, sled::VERSION)),
+        redb::ENGINE => Ok((redb::ENGINE, redb::VERSION)),
+        memory::ENGINE => Ok((memory::ENGINE, 1)),
+        _ => Err(TableError::NoEngine {
+            asked: engine.into(),
+            known: engines().join(", "),
+        }),
+    }
 }
 
 /// Returns whether the pages of the tables in `dir` should be verified at startup, under the same
@@ -380,17 +375,6 @@ fn can_skip_verification(dir: &Path, id: &'static str) -> Result<bool, TableErro
         Some(None) => Ok(true),
         Some(Some((file, offset, what))) => Err(damaged(format!("{file}, byte {offset}: {what}"))),
     }
-}
-
-fn known(engine: &str) -> Option<(&'static str, u32)> {
-    let known = engines().into_iter().find(|known| *known == engine)?;
-    let version = match known {
-        #[cfg(feature = "sled")]
-        sled::ENGINE => sled::VERSION,
-        redb::ENGINE => redb::VERSION,
-        _ => 1,
-    };
-    Some((known, version))
 }
 
 fn open_engine(dir: &Path, id: &str, cache_bytes: u64) -> Result<Box<dyn Engine>, TableError> {

@@ -11,13 +11,13 @@ use std::path::Path;
 
 use consortium_util::fs::{draft_path, replace_file, sync_dir};
 
-use super::super::store::remove;
 use super::checked::bytes_below;
 use super::damage::REMADE_FILE;
 use super::marker::MARKER_FILE;
 use super::page_file::PAGE_FILE;
+use crate::{remove_if_present, unless_absent};
 
-const SEAL_FILE: &str = "SEAL";
+pub(super) const SEAL_FILE: &str = "SEAL";
 const HEAD: &str = "consortium seal 1";
 /// The number of bytes that one checksum covers. Damage can be located to within this many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -44,42 +44,37 @@ pub(super) fn exists(dir: &Path) -> bool {
 
 /// Durably removes the seal (the recorded checksums), after which the files may be modified.
 pub(super) fn unseal(dir: &Path) -> io::Result<()> {
-    if remove(&dir.join(SEAL_FILE))? {
+    if remove_if_present(&dir.join(SEAL_FILE))? {
         sync_dir(dir)
     } else {
         Ok(())
     }
 }
 
-/// Records the checksums of the files in `dir`, which must not be open. Returns `false` if they are
+/// Records the checksums of the files in `dir`, which must not be open. It does nothing if they are
 /// too large.
-pub(super) fn write(dir: &Path) -> io::Result<bool> {
+pub(super) fn write(dir: &Path) -> io::Result<()> {
     // Remove a temporary file left by a failed attempt. Otherwise the checksums would include that
     // file, which disappears when the seal is written.
-    remove(&draft_path(&dir.join(SEAL_FILE)))?;
+    remove_if_present(&draft_path(&dir.join(SEAL_FILE)))?;
     if bytes_below(dir)? > SEALED_BYTES_MAX {
-        return Ok(false);
+        return Ok(());
     }
 
     // Pages that no commit refers to may not have been synced, and the checksums cover them too.
-    match File::open(dir.join(PAGE_FILE)) {
-        Ok(pages) => pages.sync_data()?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    if let Some(pages) = unless_absent(File::open(dir.join(PAGE_FILE)))? {
+        pages.sync_data()?;
     }
 
     let mut files = BTreeMap::new();
     sum_folder(dir, "", &mut files)?;
-    replace_file(&dir.join(SEAL_FILE), text(&files).as_bytes())?;
-    Ok(true)
+    replace_file(&dir.join(SEAL_FILE), text(&files).as_bytes())
 }
 
 /// Returns the differences between the files in `dir` and the seal, or `None` if there is no seal.
 pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
-    let sealed = match fs::read(dir.join(SEAL_FILE)) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
+    let Some(sealed) = unless_absent(fs::read(dir.join(SEAL_FILE)))? else {
+        return Ok(None);
     };
     let Some(sealed) = parse(&sealed) else {
         let what = "the seal (the list of file checksums) does not match its checksum";

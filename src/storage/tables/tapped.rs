@@ -47,8 +47,4 @@ where
     fn check(&self) -> Result<u64, TableError> {
         self.tables.check()
     }
-
-    fn engine_id(&self) -> &'static str {
-        self.tables.engine_id()
-    }
 }

@@ -77,12 +77,6 @@ pub struct TemporaryRows<'a> {
     changes: &'a mut usize,
 }
 
-impl fmt::Debug for TemporaryRows<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TemporaryRows").finish_non_exhaustive()
-    }
-}
-
 impl TemporaryRows<'_> {
     /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {

@@ -59,7 +59,7 @@ pub fn verify_tables(dir: &Path, scratch: &Path) -> Result<TablesReport, TableEr
             }
         }
         None => {
-            copy(dir, scratch).map_err(failed("copy", "copy the tables"))?;
+            copy_tables(dir, scratch).map_err(failed("copy", "copy the tables"))?;
             if let Some(what) = check_copy(scratch, &engine) {
                 report.problems.push(problem(&engine, 0, what));
             }
@@ -97,17 +97,19 @@ fn check_copy(dir: &Path, engine: &str) -> Option<String> {
     }
 }
 
-/// Copies the tables without the page file, which can be large and which no engine reads.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies the tables without the page file, which can be large and is read in place, and without
+/// the seal that lists that file.
+pub fn copy_tables(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
-        } else if entry.file_name() != PAGE_FILE {
-            fs::copy(entry.path(), target)?;
+        let name = entry.file_name();
+        if entry.path().is_dir() {
+            copy_tables(&entry.path(), &to.join(name))?;
+        } else if name != PAGE_FILE && name != seal::SEAL_FILE {
+            fs::copy(entry.path(), to.join(name))?;
         }
     }
+
     Ok(())
 }

@@ -712,13 +712,13 @@ fn a_data_directory_has_one_owner_and_one_id() {
         Err(StoreError::Missing { .. })
     ));
     let store = Store::open(&dir, STORE).expect("opens");
-    assert!(store.is_fresh() && Store::is_owned(&dir));
+    assert!(Store::is_owned(&dir));
     let second = Store::open(&dir, STORE).expect_err("one owner");
     assert!(second.to_string().contains("data is in use"), "{second}");
     drop(store);
     assert!(!Store::is_owned(&dir));
     let store = Store::open(&dir, StoreId([9; 16])).expect("opens");
-    assert_eq!((store.id(), store.is_fresh()), (STORE, false));
+    assert_eq!(store.id(), STORE);
     let path = dir.join("STORE");
     let text = std::fs::read(&path).expect("reads");
     for offset in 0..text.len() {

@@ -21,6 +21,7 @@ use consortium_util::fs::{replace_file, sync_dir};
 
 use super::super::{TableError, failed};
 use super::ENGINE;
+use crate::{remove_if_present, unless_absent};
 
 const FOLDER: &str = "sled";
 const WHOLE: &str = "WHOLE";
@@ -137,12 +138,11 @@ pub(super) fn mark(folder: &Path, whole_bytes: u64) -> io::Result<()> {
 
 /// Durably removes any mark that a failed call to [`mark`] left behind.
 pub(super) fn unmark(folder: &Path) -> io::Result<()> {
-    match fs::remove_file(folder.join(WHOLE)) {
-        Ok(()) => sync_dir(folder),
-        // The rename did not happen.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
+    // The mark is missing if its rename did not happen.
+    if remove_if_present(&folder.join(WHOLE))? {
+        sync_dir(folder)?;
     }
+    Ok(())
 }
 
 /// Returns the file size recorded in the completion mark in `folder`, or `None` if there is no
@@ -152,10 +152,9 @@ pub(super) fn unmark(folder: &Path) -> io::Result<()> {
 /// exist only in this generation, and using an older one would hide their loss.
 fn read(folder: &Path) -> Result<Option<u64>, TableError> {
     let path = folder.join(WHOLE);
-    let found = match fs::read(&path) {
-        Ok(found) => found,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed(ENGINE, "read the mark")(error)),
+    let found = unless_absent(fs::read(&path)).map_err(failed(ENGINE, "read the mark"))?;
+    let Some(found) = found else {
+        return Ok(None);
     };
 
     let damaged = || TableError::Damaged {

@@ -21,6 +21,7 @@ use consortium_util::fs::sync_dir;
 
 use super::super::{TableError, failed, indicates_damage};
 use super::ENGINE;
+use crate::unless_absent;
 
 /// How often to poll for sled's threads to release a closed database. The total wait is one second,
 /// or one minute in tests, which must also pass on a busy machine.
@@ -158,12 +159,10 @@ impl Guard {
 
         let mut has_new = false;
         for name in present.difference(&blobs) {
-            match File::open(folder.join(name)) {
-                Ok(file) => file.sync_all()?,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) => return Err(error),
+            if let Some(file) = unless_absent(File::open(folder.join(name)))? {
+                file.sync_all()?;
+                has_new = true;
             }
-            has_new = true;
         }
 
         *blobs = present;

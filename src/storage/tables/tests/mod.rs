@@ -99,7 +99,6 @@ fn each_engine_keeps_tables_apart_and_rows_in_order() {
         assert_eq!(keys(Range::prefix(&[255]), Direction::Forward, 9), [255]);
         assert_eq!(keys(Range::all(), Direction::Forward, 0), vec![0_u8; 0]);
         assert_eq!(tables.check().expect("all is whole"), 8);
-        assert_eq!(tables.engine_id(), engine);
     });
 }
 
