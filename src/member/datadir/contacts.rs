@@ -12,7 +12,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 use consortium_api::Membership;
@@ -23,6 +22,8 @@ use consortium_membership::register::{Register, Status};
 use consortium_replica::SKEW_MAX;
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
+
+use crate::init::now_us;
 
 /// The name of the file in the member's directory.
 pub const CONTACTS_FILE: &str = "members.json";
@@ -235,12 +236,6 @@ impl ContactStore {
         let has_asked_enough = pruned.count > ROUNDS_MAX * contacts.len();
         has_enough_reports && (!contacts.iter().any(may_help) || has_asked_enough)
     }
-}
-
-/// Returns the wall clock's time in microseconds since the Unix epoch.
-fn now_us() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(since_epoch.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

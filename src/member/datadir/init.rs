@@ -7,7 +7,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use consortium_blocks::{GENESIS_VERSION, Genesis, Parameters};
 use consortium_util::fs::create_file;
@@ -75,6 +75,12 @@ pub fn observer_dir(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("observer-{number}"))
 }
 
+/// Returns the time of this machine's clock, in microseconds since the Unix epoch.
+pub fn now_us() -> u64 {
+    let since_epoch = UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
+}
+
 /// Creates `dir/genesis.json` and a directory in `dir` for each member of `cluster`.
 ///
 /// # Errors
@@ -91,12 +97,10 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
         founders.push(made);
     }
 
-    let founded = SystemTime::now().duration_since(UNIX_EPOCH);
-    let founded_us = u64::try_from(founded.unwrap_or_default().as_micros());
     let genesis = Genesis {
         version: founding.version,
         name: cluster.name.clone(),
-        founded_us: founded_us.unwrap_or_default(),
+        founded_us: now_us(),
         parameters: cluster.parameters.clone(),
         founders,
         successor_of: None,

@@ -6,10 +6,9 @@
 use std::io;
 use std::path::Path;
 
-use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
-use crate::member_dir::{FileError, read_text};
+use crate::member_dir::{FileError, read_text, write_file};
 
 /// The name of the file in the partner's directory.
 pub const PARTNER_FILE: &str = "partner.toml";
@@ -39,8 +38,7 @@ impl PartnerSettings {
 
     /// Writes the settings to `dir`.
     pub fn save(&self, dir: &Path) -> Result<(), FileError> {
-        let path = dir.join(PARTNER_FILE);
         let text = toml::to_string(self).expect("texts must be valid TOML");
-        replace_file(&path, text.as_bytes()).map_err(FileError::at(&path))
+        write_file(&dir.join(PARTNER_FILE), text.as_bytes())
     }
 }

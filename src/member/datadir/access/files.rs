@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use consortium_storage::remove_if_present;
 use consortium_util::fs::{draft_path, lock_at, sync_parent};
 use rustix::fs::OFlags;
 
@@ -80,14 +81,10 @@ fn remove_leftover(draft: &Path) -> io::Result<()> {
         // A link or another user's file cannot be locked.
         Err(error) => error.kind() != io::ErrorKind::NotFound,
     };
-    if !is_leftover {
-        return Ok(());
+    if is_leftover {
+        remove_if_present(draft)?;
     }
-
-    match fs::remove_file(draft) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
+    Ok(())
 }
 
 /// Gives `file` the owner, group and permissions of the file that it replaces, as far as this user

@@ -20,6 +20,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_fsm::PaceOptions;
 use consortium_machine::Span;
+use consortium_storage::unless_absent;
 use consortium_util::fs::replace_file;
 use consortium_util::text_file;
 use serde::{Deserialize, Serialize};
@@ -455,13 +456,10 @@ impl Config {
     /// Returns [`ConfigError::Read`] if the file cannot be read or written.
     pub fn settle_pin(dir: &Path, pin: &Pin) -> Result<(), ConfigError> {
         let path = dir.join(CONFIG_FILE);
-        let failed = |source| ConfigError::Read {
-            path: path.clone(),
-            source,
-        };
 
         let (_, text) = text_in(dir)?;
-        replace_file(&path, text::with_pin(&text, pin).as_bytes()).map_err(failed)
+        let text = text::with_pin(&text, pin);
+        replace_file(&path, text.as_bytes()).map_err(|source| ConfigError::Read { path, source })
     }
 
     /// Returns the effective number of threads that verify signatures.
@@ -521,12 +519,17 @@ impl Config {
 /// not exist.
 fn text_in(dir: &Path) -> Result<(String, String), ConfigError> {
     let path = dir.join(CONFIG_FILE);
-    let text = match text_file::read(&path, text_file::BYTES_MAX).map_err(|error| error.cause) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        Err(source) => return Err(ConfigError::Read { path, source }),
-    };
+    let text = read_optional(&path)?.unwrap_or_default();
     Ok((path.display().to_string(), text))
+}
+
+/// Reads a file of settings, if it exists.
+pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, ConfigError> {
+    let text = text_file::read(path, text_file::BYTES_MAX).map_err(|error| error.cause);
+    unless_absent(text).map_err(|source| ConfigError::Read {
+        path: path.into(),
+        source,
+    })
 }
 
 #[cfg(test)]

@@ -110,12 +110,12 @@ pub(super) fn merged(
 
     // The defaults are about to fill in every key, so first note which ones the operator has set.
     let has_api_hosts = given.contains_key("api_hosts");
-    let has_api_open = given.contains_key("api_open")
-        || variable("CONSORTIUM_API_OPEN").is_some_and(|given| !given.is_empty());
-    let has_time_limit = ["keep_hours", "keep_log_mib"].iter().any(|key| {
-        let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
-        given.contains_key(*key) || variable(&name).is_some_and(|given| !given.is_empty())
-    });
+    let is_set = |key: &str| {
+        given.contains_key(key)
+            || variable(&variable_name(key)).is_some_and(|text| !text.is_empty())
+    };
+    let has_api_open = is_set("api_open");
+    let has_time_limit = is_set("keep_hours") || is_set("keep_log_mib");
 
     let mut table = defaults();
     for (key, value) in given {
@@ -144,7 +144,7 @@ pub(super) fn merged(
 
     let mut variable_of = BTreeMap::new();
     for (key, value) in &mut table {
-        let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
+        let name = variable_name(key);
         let Some(given) = variable(&name) else {
             continue;
         };
@@ -214,6 +214,11 @@ pub(super) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
 pub(super) fn refused(place: &str, reason: String) -> ConfigError {
     let place = place.into();
     ConfigError::Refused { place, reason }
+}
+
+/// Returns the name of the environment variable that overrides the setting `key`.
+fn variable_name(key: &str) -> String {
+    format!("{VARIABLE_PREFIX}{}", key.to_uppercase())
 }
 
 fn defaults() -> Table {

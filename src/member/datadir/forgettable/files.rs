@@ -24,6 +24,7 @@ use bytes::Bytes;
 use consortium_application::forgettable::salted_digest;
 use consortium_application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_storage::{remove_if_present, unless_absent};
 use consortium_util::Reader;
 use consortium_util::fs::{FileMode, sync_dir, write_then_rename};
 
@@ -227,15 +228,11 @@ impl Files {
     /// Fails with [`io::ErrorKind::InvalidData`] if the file does not match its name.
     pub fn read(&self, place: &Place, number: u64, digest: Digest) -> io::Result<Option<Salted>> {
         let path = self.path(place, Name::Value(number, digest));
-        let Some(file) = unless_absent(File::open(&path))? else {
+        let Some(bytes) = read_bounded(&path)? else {
             return Ok(None);
         };
 
-        let mut bytes = Vec::new();
-        let mut bounded = file.take(FILE_BYTES_MAX as u64 + 1);
-        bounded.read_to_end(&mut bytes)?;
-
-        match Salted::checked(&bytes.into(), place, &digest) {
+        match Salted::checked(&bytes, place, &digest) {
             None if path.exists() => {
                 let what = "the contents do not match the digest in the name";
                 Err(io::Error::new(io::ErrorKind::InvalidData, what))
@@ -301,7 +298,7 @@ impl Files {
 
         match name {
             Name::Work => Ok(()),
-            Name::Floor(_) => unless_absent(fs::remove_file(path)).map(drop),
+            Name::Floor(_) => remove_if_present(&path).map(drop),
             Name::Value(..) => {
                 // Rename the file before overwriting it with zeros. Otherwise a concurrent reader
                 // could see the zeros and report the file as damaged.
@@ -371,6 +368,19 @@ pub(super) fn listed(folder: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Reads the file of a value, if it exists. Of a file that is too long, it reads only enough to
+/// show that.
+pub(super) fn read_bounded(path: &Path) -> io::Result<Option<Bytes>> {
+    let Some(file) = unless_absent(File::open(path))? else {
+        return Ok(None);
+    };
+
+    let mut bytes = Vec::new();
+    let mut bounded = file.take(FILE_BYTES_MAX as u64 + 1);
+    bounded.read_to_end(&mut bytes)?;
+    Ok(Some(bytes.into()))
+}
+
 pub(super) fn created(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600).open(path)
@@ -386,11 +396,4 @@ pub(super) fn wipe(path: &Path) -> io::Result<()> {
     file.sync_all()?;
 
     fs::remove_file(path)
-}
-
-pub(super) fn unless_absent<T>(done: io::Result<T>) -> io::Result<Option<T>> {
-    match done {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
 }

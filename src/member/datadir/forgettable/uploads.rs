@@ -5,14 +5,14 @@
 //! whole request. A crash can leave a torn file, but no member has vouched for that one, and no
 //! transaction has its digest.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use consortium_util::fs::sync_dir;
 
-use super::files::{FILE_BYTES_MAX, Salted, created, listed, unless_absent, wipe};
+use super::files::{Salted, created, listed, read_bounded, wipe};
 
 /// The subdirectory of a data directory that holds the uploads.
 pub const UPLOADS_FOLDER: &str = "uploads";
@@ -71,14 +71,8 @@ impl UploadFiles {
 
     /// Returns what a file contains, or `None` if it is missing or malformed.
     pub fn read(&self, number: u64) -> io::Result<Option<Salted>> {
-        let Some(file) = unless_absent(File::open(self.path(number)))? else {
-            return Ok(None);
-        };
-
-        let mut bytes = Vec::new();
-        let mut bounded = file.take(FILE_BYTES_MAX as u64 + 1);
-        bounded.read_to_end(&mut bytes)?;
-        Ok(Salted::from_bytes(&bytes.into()))
+        let bytes = read_bounded(&self.path(number))?;
+        Ok(bytes.as_ref().and_then(Salted::from_bytes))
     }
 
     /// Overwrites a file with zeros, syncs it and unlinks it, if it exists.

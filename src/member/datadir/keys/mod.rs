@@ -176,10 +176,7 @@ pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError>
     check_folder(dir)?;
 
     for name in [NEXT_FILE, CONSENSUS_FILE] {
-        let path = dir.join(name);
-        if path.exists() {
-            erase(&path)?;
-        }
+        erase_if_present(&dir.join(name))?;
     }
 
     let store = match store {
@@ -201,9 +198,7 @@ pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError>
 /// Fails if a file cannot be erased or written.
 pub fn make_next(dir: &Path, store: StoreId, call: Call) -> Result<SecretKey, KeyError> {
     let path = dir.join(NEXT_FILE);
-    if path.exists() {
-        erase(&path)?;
-    }
+    erase_if_present(&path)?;
 
     let secret = fresh_secret(dir)?;
     write_consensus(&path, &secret, store, Some(call))?;
@@ -216,13 +211,21 @@ pub fn make_next(dir: &Path, store: StoreId, call: Call) -> Result<SecretKey, Ke
 ///
 /// Fails if a file cannot be erased or renamed.
 pub fn take_next(dir: &Path) -> Result<(), KeyError> {
-    let from = dir.join(NEXT_FILE);
-    let to = dir.join(CONSENSUS_FILE);
-    if to.exists() {
-        erase(&to)?;
-    }
+    erase_if_present(&dir.join(CONSENSUS_FILE))?;
+    rename(dir, NEXT_FILE, CONSENSUS_FILE)
+}
 
-    let renamed = fs::rename(&from, &to).and_then(|()| sync_parent(&to));
+fn erase_if_present(path: &Path) -> Result<(), KeyError> {
+    if path.exists() {
+        erase(path)?;
+    }
+    Ok(())
+}
+
+/// Durably renames a file within `dir`.
+fn rename(dir: &Path, from: &str, to: &str) -> Result<(), KeyError> {
+    let from = dir.join(from);
+    let renamed = fs::rename(&from, dir.join(to)).and_then(|()| sync_parent(&from));
     renamed.map_err(failed(&from))
 }
 
@@ -246,24 +249,30 @@ fn founder(identity: &SecretKey, consensus: &SecretKey, name: &str, address: &st
 pub fn identity(dir: &Path) -> Result<SecretKey, KeyError> {
     check_folder(dir)?;
 
-    let path = dir.join(IDENTITY_FILE);
-    let text = read_secret(&path)?;
-    let fields = Fields::of(&path, &text, IDENTITY_HEAD)?;
-    fields.secret()
+    read_key(&dir.join(IDENTITY_FILE), IDENTITY_HEAD)
 }
 
 /// Reads the shared client key in `dir`, or returns `None` if there is none.
 pub fn client(dir: &Path) -> Result<Option<SecretKey>, KeyError> {
     check_folder(dir)?;
-    match read_client(&dir.join(CLIENT_FILE)) {
-        Err(KeyError::Missing { .. }) => Ok(None),
-        read => read.map(Some),
-    }
+    read_optional_key(&dir.join(CLIENT_FILE), CLIENT_HEAD)
 }
 
 /// Reads a client's key file.
 pub fn read_client(path: &Path) -> Result<SecretKey, KeyError> {
-    Fields::of(path, &read_secret(path)?, CLIENT_HEAD)?.secret()
+    read_key(path, CLIENT_HEAD)
+}
+
+/// Reads a key file whose first line must be `head`.
+fn read_key(path: &Path, head: &str) -> Result<SecretKey, KeyError> {
+    Fields::of(path, &read_secret(path)?, head)?.secret()
+}
+
+fn read_optional_key(path: &Path, head: &str) -> Result<Option<SecretKey>, KeyError> {
+    match read_key(path, head) {
+        Err(KeyError::Missing { .. }) => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 /// Returns the text of a client's key file.
@@ -371,12 +380,8 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     let fields = Fields::of(&path, &text, CONSENSUS_HEAD)?;
 
     let mut store = [0; 16];
-    hex::decode_to_slice(fields.get("store")?.trim(), &mut store).map_err(|_| {
-        KeyError::Damaged {
-            path: path.clone(),
-            what: "'store' is not 32 hex digits",
-        }
-    })?;
+    hex::decode_to_slice(fields.get("store")?.trim(), &mut store)
+        .map_err(|_| damaged(&path, "'store' is not 32 hex digits"))?;
 
     let is_bound = match fields.get("bound")? {
         "yes" => true,
@@ -476,10 +481,7 @@ fn fresh_secret(dir: &Path) -> Result<SecretKey, KeyError> {
 
 fn fresh_store(dir: &Path) -> Result<StoreId, KeyError> {
     let bytes = entropy().map_err(failed(dir))?;
-    let (half, _) = bytes.split_at(16);
-    Ok(StoreId(
-        half.try_into().expect("a store id must have 16 bytes"),
-    ))
+    Ok(StoreId(std::array::from_fn(|index| bytes[index])))
 }
 
 fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {
@@ -533,14 +535,12 @@ pub fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
 
     match protected::read_text(file) {
         Ok(text) => Ok(text),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(KeyError::Damaged {
-            path: path.into(),
-            what: "it is not a text file",
-        }),
-        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(KeyError::Damaged {
-            path: path.into(),
-            what: "it is too large",
-        }),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(damaged(path, "it is not a text file"))
+        }
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+            Err(damaged(path, "it is too large"))
+        }
         Err(source) => Err(failed(path)(source)),
     }
 }
@@ -600,6 +600,13 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> KeyError {
     move |source| KeyError::Io { path, source }
 }
 
+fn damaged(path: &Path, what: &'static str) -> KeyError {
+    KeyError::Damaged {
+        path: path.into(),
+        what,
+    }
+}
+
 /// The lines of a key file after its first line, each of the form `name value`.
 struct Fields<'a> {
     path: &'a Path,
@@ -611,10 +618,10 @@ impl<'a> Fields<'a> {
     fn of(path: &'a Path, text: &'a str, head: &str) -> Result<Self, KeyError> {
         let mut lines = text.lines();
         if lines.next().map(str::trim_end) != Some(head) {
-            return Err(KeyError::Damaged {
-                path: path.into(),
-                what: "its first line does not name the expected kind of key",
-            });
+            return Err(damaged(
+                path,
+                "its first line does not name the expected kind of key",
+            ));
         }
 
         let lines = lines.filter_map(|line| line.split_once(' ')).collect();
@@ -624,10 +631,7 @@ impl<'a> Fields<'a> {
     fn get(&self, name: &str) -> Result<&'a str, KeyError> {
         match self.lines.iter().find(|(key, _)| *key == name) {
             Some((_, value)) => Ok(value),
-            None => Err(KeyError::Damaged {
-                path: self.path.into(),
-                what: "a line is missing",
-            }),
+            None => Err(damaged(self.path, "a line is missing")),
         }
     }
 
@@ -643,9 +647,11 @@ impl<'a> Fields<'a> {
                 assemble: assemble.parse().ok()?,
             })
         };
-        read().map(Some).ok_or_else(|| KeyError::Damaged {
-            path: self.path.into(),
-            what: "the 'call' line must contain a view number and a digest",
+        read().map(Some).ok_or_else(|| {
+            damaged(
+                self.path,
+                "the 'call' line must contain a view number and a digest",
+            )
         })
     }
 
@@ -656,10 +662,8 @@ impl<'a> Fields<'a> {
 
         let mut seed = Zeroizing::new([0; 32]);
         let digits = self.get("secret")?.trim();
-        hex::decode_to_slice(digits, &mut *seed).map_err(|_| KeyError::Damaged {
-            path: self.path.into(),
-            what: "'secret' is not 64 hex digits",
-        })?;
+        hex::decode_to_slice(digits, &mut *seed)
+            .map_err(|_| damaged(self.path, "'secret' is not 64 hex digits"))?;
         Ok(SecretKey::from_seed(*seed))
     }
 }

@@ -16,11 +16,10 @@ use std::path::{Path, PathBuf};
 use consortium_committee::MemberId;
 use consortium_crypto::SecretKey;
 use consortium_keyfiles::protected;
-use consortium_util::fs::sync_parent;
 
 use super::{
-    Fields, IDENTITY_FILE, IDENTITY_HEAD, KeyError, failed, fresh_secret, read_secret,
-    replace_secret,
+    IDENTITY_FILE, IDENTITY_HEAD, KeyError, failed, fresh_secret, read_optional_key, read_secret,
+    rename, replace_secret,
 };
 
 const OFFERED_FILE: &str = "identity-offered.key";
@@ -108,16 +107,5 @@ pub(super) fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn read(path: &Path) -> Result<Option<SecretKey>, KeyError> {
-    match read_secret(path) {
-        Err(KeyError::Missing { .. }) => Ok(None),
-        text => Fields::of(path, &text?, IDENTITY_HEAD)?.secret().map(Some),
-    }
-}
-
-fn rename(dir: &Path, from: &str, to: &str) -> Result<(), KeyError> {
-    let from = dir.join(from);
-    let to = dir.join(to);
-    fs::rename(&from, &to)
-        .and_then(|()| sync_parent(&to))
-        .map_err(failed(&from))
+    read_optional_key(path, IDENTITY_HEAD)
 }

@@ -71,9 +71,7 @@ impl LockedData {
         };
 
         let aside = if place.is_dir() {
-            let aside = free_name(&place)?;
-            fs::rename(&place, &aside)?;
-            Some(aside)
+            super::set_aside(&place)?
         } else {
             None
         };
@@ -94,23 +92,6 @@ impl LockedData {
         }
 
         Ok(aside)
-    }
-}
-
-/// Returns the first unused name of the form `data.replaced-N`.
-fn free_name(place: &Path) -> io::Result<PathBuf> {
-    let name = place.file_name();
-    let name = name.ok_or_else(|| io::Error::other("it has no name"))?;
-
-    let mut number = 1_u32;
-    loop {
-        let mut other = name.to_owned();
-        other.push(format!(".replaced-{number}"));
-        let path = place.with_file_name(other);
-        if fs::symlink_metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            return Ok(path);
-        }
-        number += 1;
     }
 }
 

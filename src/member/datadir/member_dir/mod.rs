@@ -16,7 +16,7 @@ use consortium_blocks::{Founder, Genesis};
 use consortium_committee::{KeyProof, MemberId, ViewId};
 use consortium_crypto::Digest;
 use consortium_membership::register::is_signer_name;
-use consortium_storage::{Store, StoreError};
+use consortium_storage::{Store, StoreError, unless_absent};
 use consortium_util::fs::replace_file;
 use consortium_util::text_file;
 use serde::Serialize;
@@ -144,9 +144,9 @@ fn copy_restored_files(from: &Path, to: &Path) -> Result<(), FileError> {
     for path in [PredecessorState::path, PredecessorState::clients_path] {
         let from = path(from);
         let to = path(to);
-        let mut input = match fs::File::open(&from) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            opened => opened.map_err(FileError::at(&from))?,
+        let opened = unless_absent(fs::File::open(&from)).map_err(FileError::at(&from))?;
+        let Some(mut input) = opened else {
+            continue;
         };
 
         if to.is_file() && has_same_bytes(&from, &to).map_err(FileError::at(&to))? {
@@ -182,6 +182,10 @@ pub fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
     let is_taken = |path: &Path| path.symlink_metadata().is_ok();
     if !is_taken(path) {
         return Ok(None);
+    }
+
+    if path.file_name().is_none() {
+        return Err(io::Error::other("it has no name"));
     }
 
     let mut number = 1;
@@ -237,8 +241,9 @@ pub fn read_genesis(path: &Path) -> Result<Genesis, DirError> {
     })
 }
 
-fn write_file(path: &Path, bytes: &[u8]) -> Result<(), DirError> {
-    Ok(replace_file(path, bytes).map_err(FileError::at(path))?)
+/// Durably creates or replaces a file.
+pub fn write_file(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
+    replace_file(path, bytes).map_err(FileError::at(path))
 }
 
 fn founder(genesis: &Genesis, member: MemberId) -> Option<&Founder> {
@@ -292,7 +297,7 @@ pub fn prepare_to_found(dir: &Path, genesis: &Path) -> Result<(), DirError> {
 
 /// Saves the address that a new member will announce, because `listen_p2p` has only its port.
 pub fn save_address(dir: &Path, address: &str) -> Result<(), DirError> {
-    write_file(&dir.join(ADDRESS_FILE), address.as_bytes())
+    Ok(write_file(&dir.join(ADDRESS_FILE), address.as_bytes())?)
 }
 
 /// Returns the saved address of a new member, or else its `listen_p2p`. Returns an empty string if

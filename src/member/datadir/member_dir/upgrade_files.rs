@@ -4,16 +4,14 @@
 //! member signs that consent, it records the new rules in its data directory's ID file. From then
 //! on, no program that lacks those rules starts there, so the others can rely on the consent.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use consortium_blocks::LedgerRules;
 use consortium_storage::{Requirement, Store, StoreError};
 use consortium_util::fs::replace_file;
-use consortium_util::text_file;
 use serde::Deserialize;
 
-use crate::config::ConfigError;
+use crate::config::{ConfigError, read_optional};
 use crate::error::{NodeError, unsupported};
 
 /// The name of the file with the operator's consent, in a member's directory.
@@ -34,10 +32,8 @@ struct ConsentFile {
 /// Fails if the file exists but cannot be read or is invalid.
 pub fn read_consent(dir: &Path) -> Result<Option<LedgerRules>, ConfigError> {
     let path = dir.join(CONSENT_FILE);
-    let text = match text_file::read(&path, text_file::BYTES_MAX).map_err(|error| error.cause) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(ConfigError::Read { path, source }),
+    let Some(text) = read_optional(&path)? else {
+        return Ok(None);
     };
 
     match toml::from_str(&text) {

@@ -23,10 +23,10 @@ pub(super) fn read(input: &mut impl BufRead) -> io::Result<Ids> {
     }
     input.consume(HEAD.len());
 
-    for _ in 0..number(input)? {
-        let length = number(input)?;
+    for _ in 0..read_number(input)? {
+        let length = read_number(input)?;
         require(length <= CHUNK_BYTES_MAX)?;
-        let chunk = IdChunk::from_bytes(&bytes(input, length)?);
+        let chunk = IdChunk::from_bytes(&read_bytes(input, length)?);
         require(chunk.is_some())?;
         ids.extend(chunk.map(Arc::new));
     }
@@ -35,14 +35,15 @@ pub(super) fn read(input: &mut impl BufRead) -> io::Result<Ids> {
     Ok(ids)
 }
 
-fn bytes(input: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(length as usize);
+/// Reads exactly `length` bytes. A file that ends earlier is malformed.
+pub(super) fn read_bytes(input: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
     input.take(length.into()).read_to_end(&mut bytes)?;
     require(bytes.len() == length as usize).map(|()| bytes)
 }
 
-fn number(input: &mut impl Read) -> io::Result<u32> {
-    let bytes = bytes(input, 4)?.try_into();
+pub(super) fn read_number(input: &mut impl Read) -> io::Result<u32> {
+    let bytes = read_bytes(input, 4)?.try_into();
     Ok(u32::from_le_bytes(bytes.expect("four bytes were read")))
 }
 

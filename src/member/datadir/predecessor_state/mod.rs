@@ -141,11 +141,6 @@ impl PredecessorState {
         }
     }
 
-    /// Returns the format that a successor must have, or `None` if the state was read from a file.
-    pub fn format(&self) -> Option<u8> {
-        Some(self.register()?.rules_in_effect().format())
-    }
-
     /// Returns the old ledger's membership list, or `None` if the state was read from a file.
     pub fn register(&self) -> Option<&Register> {
         self.register.as_deref()

@@ -1,11 +1,12 @@
 //! Reads and writes the partners at the start of a state file. A file below format 7 does not have
 //! this part.
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, Write};
 
 use consortium_membership::register::Inheritance;
 
 use super::file::require;
+use super::ids::{read_bytes, read_number};
 
 const HEAD: &[u8] = b"consortium partners 1\n";
 /// The encoding is far shorter than this limit, which only protects against a damaged length.
@@ -18,15 +19,11 @@ pub(super) fn read(input: &mut impl BufRead) -> io::Result<Option<Inheritance>> 
     }
     input.consume(HEAD.len());
 
-    let mut length = Vec::new();
-    input.by_ref().take(4).read_to_end(&mut length)?;
-    let length = length.try_into().map_or(0, u32::from_le_bytes);
+    let length = read_number(input)?;
     require(length <= BYTES_MAX)?;
 
-    let mut bytes = Vec::new();
-    input.by_ref().take(length.into()).read_to_end(&mut bytes)?;
-    let partners = Inheritance::from_bytes(&bytes);
-    require(partners.is_some() && bytes.len() == length as usize)?;
+    let partners = Inheritance::from_bytes(&read_bytes(input, length)?);
+    require(partners.is_some())?;
     Ok(partners)
 }
 

@@ -467,15 +467,12 @@ impl Index {
             return Ok(Arc::clone(kept));
         }
 
-        let mut range = Range::prefix(&height.0.to_be_bytes());
+        let range = Range::prefix(&height.0.to_be_bytes());
         let mut kept = Vec::new();
         let mut long = HashMap::new();
-        loop {
-            let rows =
-                self.tables
-                    .scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
-            for (_, row) in &rows {
-                for mut result in decode_results(row)? {
+        for page in pages(&*self.tables, RESULTS, range, RESULT_ROWS_AT_ONCE) {
+            for (_, row) in page? {
+                for mut result in decode_results(&row)? {
                     // Old rows have a copy of a long result for every transaction (see `migrate`).
                     let executed = &mut result.executed;
                     if is_long(&executed.outcome) {
@@ -485,12 +482,9 @@ impl Index {
                     kept.push(result);
                 }
             }
-
-            let Some((last, _)) = rows.get(RESULT_ROWS_AT_ONCE - 1) else {
-                return Ok(Arc::new(kept));
-            };
-            range.from = [last, &[0][..]].concat();
         }
+
+        Ok(Arc::new(kept))
     }
 
     /// Returns the whole result of an executed transaction, or `None` if this member has only the

@@ -21,6 +21,7 @@ use consortium_storage::{Direction, Range, Row, TableError, Tables};
 
 use super::index::{IndexError, RESULT_ROWS_AT_ONCE, RESULTS, STATE, StoredResult, damaged};
 use super::long_results::is_long;
+use super::pages::pages;
 use super::result_rows::{decode_results, encode, expiry};
 
 /// The cache of row locations is cleared when it has more entries than this, which take a few
@@ -96,22 +97,18 @@ impl InlineResults {
 
 fn scan(tables: &dyn Tables, height: Height) -> Result<RowKeys, IndexError> {
     let mut keys = RowKeys::new();
-    let mut range = Range::prefix(&height.0.to_be_bytes());
-    loop {
-        let rows = tables.scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
-        for (key, row) in &rows {
-            for result in decode_results(row)? {
+    let range = Range::prefix(&height.0.to_be_bytes());
+    for page in pages(tables, RESULTS, range, RESULT_ROWS_AT_ONCE) {
+        for (key, row) in page? {
+            for result in decode_results(&row)? {
                 if is_long(&result.executed.outcome) {
                     keys.insert(result.executed.outcome_digest, key.clone());
                 }
             }
         }
-
-        let Some((last, _)) = rows.get(RESULT_ROWS_AT_ONCE - 1) else {
-            return Ok(keys);
-        };
-        range.from = [last, &[0][..]].concat();
     }
+
+    Ok(keys)
 }
 
 /// Returns whether the rows of the block at `height` contain a long result in full.

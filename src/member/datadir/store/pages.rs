@@ -10,11 +10,17 @@ pub fn pages(
     mut range: Range,
     rows_max: usize,
 ) -> impl Iterator<Item = Result<Vec<Row>, TableError>> {
+    let mut is_over = false;
     std::iter::from_fn(move || {
+        if is_over {
+            return None;
+        }
+
         let page = tables.scan(table, &range, Direction::Forward, rows_max);
         if let Ok(rows) = &page {
             let (last, _) = rows.last()?;
             range.from = [last, &[0][..]].concat();
+            is_over = rows.len() < rows_max;
         }
         Some(page)
     })

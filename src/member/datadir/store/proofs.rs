@@ -12,7 +12,7 @@ use consortium_committee::{Certificate, Height, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_replica::{Block, Executed};
 
-use super::index::{Index, IndexError, StoredResult, receipt_of};
+use super::index::{Index, IndexError, StoredResult, damaged, receipt_of};
 use super::view_chain::{self, Opened};
 
 /// The newest applied block.
@@ -65,12 +65,8 @@ pub fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookupEr
             }
         };
 
-        let batch: Batch = codec::decode(&bytes, codec::ENCODED_BYTES_MAX).map_err(|error| {
-            IndexError::Damaged {
-                what: "a batch".into(),
-                reason: error.to_string(),
-            }
-        })?;
+        let batch: Batch = codec::decode(&bytes, codec::ENCODED_BYTES_MAX)
+            .map_err(|error| damaged("a batch".into(), error))?;
         groups.extend(batch.groups);
     }
 
@@ -79,12 +75,9 @@ pub fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookupEr
 
 /// Decodes one client-signed group of transactions from a stored block.
 pub fn transactions(group: &SignedGroup, bounds: &Bounds) -> Result<Vec<Transaction>, LookupError> {
-    group.transactions(bounds).map_err(|error| {
-        LookupError::Index(IndexError::Damaged {
-            what: "a group".into(),
-            reason: error.to_string(),
-        })
-    })
+    group
+        .transactions(bounds)
+        .map_err(|error| damaged("a group".into(), error).into())
 }
 
 /// Returns the whole result of a transaction whose block this member has executed.

@@ -31,7 +31,9 @@ use consortium_host::snapshots::{Catalog, Proof, Stock, StoredSnapshot, Unreadab
 use consortium_replica::ledger::{IdFile, Name};
 use consortium_replica::snapshot::{Content, CutError, Segment, Whole};
 use consortium_replica::{Block, Executed};
-use consortium_storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
+use consortium_storage::{
+    PackError, Packs, SealedError, read_sealed, remove_if_present, unless_absent, write_sealed,
+};
 
 use super::disk_usage::DiskUsage;
 
@@ -421,12 +423,7 @@ pub fn keep(store: &SnapshotStore, keep: &BTreeSet<Height>) -> Result<u64, Snaps
         // without a proof, which is harmless because such a snapshot is never trusted.
         for name in [checkpoint_name(height), snapshot_name(height)] {
             let path = store.snapshots.join(name);
-            match fs::remove_file(&path) {
-                Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                    return Err(SnapshotStoreError::Io { path, source });
-                }
-                Ok(()) | Err(_) => {}
-            }
+            remove_if_present(&path).map_err(|source| SnapshotStoreError::Io { path, source })?;
         }
     }
 
@@ -546,14 +543,10 @@ fn names(dir: &Path) -> Result<Vec<String>, SnapshotStoreError> {
         path: dir.into(),
         source,
     };
-    let entries = match fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(source) => return Err(failed(source)),
-    };
+    let entries = unless_absent(fs::read_dir(dir)).map_err(failed)?;
 
     let mut names = Vec::new();
-    for entry in entries {
+    for entry in entries.into_iter().flatten() {
         names.extend(entry.map_err(failed)?.file_name().into_string());
     }
 

@@ -3,9 +3,10 @@
 use consortium_blocks::Parameters;
 use consortium_committee::Height;
 use consortium_replica::ledger::Memory;
-use consortium_storage::{Direction, Range, TableError, Tables};
+use consortium_storage::{Range, TableError, Tables};
 
 use super::application_entries::UNREAD;
+use super::pages::pages;
 use super::result_rows::{decode_results, expiry};
 use super::table_writer::remembered_from;
 use super::{index, receipt_tiles};
@@ -33,22 +34,17 @@ pub fn remembered(
     should_continue: &dyn Fn() -> bool,
 ) -> Result<Result<(Memory, Height), String>, TableError> {
     let span = u64::from(parameters.expiry_blocks_max);
-    let mut from = remembered_from(tables, tip, span)?.0.to_be_bytes().to_vec();
+    let from = remembered_from(tables, tip, span)?;
+    let range = Range::starting_at(&from.0.to_be_bytes());
     let mut entries = Memory::default();
     let mut until = Height(0);
 
-    loop {
+    for page in pages(tables, index::RESULTS, range, index::RESULT_ROWS_AT_ONCE) {
         if !should_continue() {
             return Ok(Err(UNREAD.into()));
         }
 
-        let range = Range::starting_at(&from);
-        let rows = tables.scan(index::RESULTS, &range, Direction::Forward, 64)?;
-        let Some((last, _)) = rows.last() else { break };
-        from = last.clone();
-        from.push(0);
-
-        for (_, row) in rows {
+        for (_, row) in page? {
             // Most rows contain only expired transactions, so skip them without decoding.
             if expiry(&row).is_some_and(|expiry| expiry < tip) {
                 continue;

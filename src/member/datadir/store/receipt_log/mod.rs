@@ -175,11 +175,8 @@ fn stored(index: &Index) -> Result<(Height, Frontier), LookupError> {
         return Ok((Height(0), Frontier::new()));
     };
 
-    let standing: Standing =
-        codec::decode(&row, codec::ENCODED_BYTES_MAX).map_err(|error| IndexError::Damaged {
-            what: "the local database's metadata".into(),
-            reason: error.to_string(),
-        })?;
+    let standing: Standing = codec::decode(&row, codec::ENCODED_BYTES_MAX)
+        .map_err(|error| index::damaged("the local database's metadata".into(), error))?;
     Ok((standing.parts.tip.height, standing.parts.frontier))
 }
 

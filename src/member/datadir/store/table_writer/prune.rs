@@ -89,55 +89,45 @@ impl TableWriter {
         self.index
             .committed(self.covered.saved, self.parts.tip.height);
 
-        self.thin(pruning)?;
-        let mut rest = Batch::new();
-        self.forget(pruning, first, &mut rest)?;
-        self.index.tables().commit(rest)?;
+        self.delete_rows(pruning, first)?;
         Ok(first)
     }
 
-    /// Deletes most of the pruned rows in several commits, from the lowest key up.
+    /// Deletes the pruned rows in several commits, from the lowest key up. `first` is the first log
+    /// file that remains.
     ///
     /// A crash between commits is safe, because the checkpoint above the pruned blocks is durable.
     /// Sequence numbers are deleted before their blocks, because the lowest stored sequence number
     /// determines which events are reported as pruned.
-    fn thin(&self, pruning: &Pruning) -> Result<(), TableError> {
-        let above = pruning.floor.next().0;
-        let remembered = pruning.floor.minus(self.span).0;
-        let below = |end: u64| Range::between(&[], &end.to_be_bytes());
-
-        let ranges = [
-            (SEQUENCES, below(pruning.receipts)),
-            (BLOCKS, below(above)),
-            (CERTIFICATES, below(above)),
-            (RESULTS, below(remembered)),
-            (TILES, ReceiptTiles::forgotten(pruning.receipts)),
-        ];
-        thin_out(&**self.index.tables(), ranges)
-    }
-
-    /// Adds the deletion of the remaining pruned rows to `batch`, and deletes the rows of pruned
-    /// batches.
-    fn forget(&self, pruning: &Pruning, first: u64, batch: &mut Batch) -> Result<(), TableError> {
-        let above = pruning.floor.next().0.to_be_bytes();
-        batch.delete_range(BLOCKS, Range::between(&[], &above));
-        batch.delete_range(CERTIFICATES, Range::between(&[], &above));
-        let receipts = pruning.receipts.to_be_bytes();
-        batch.delete_range(SEQUENCES, Range::between(&[], &receipts));
-
+    fn delete_rows(&self, pruning: &Pruning, first: u64) -> Result<(), TableError> {
         assert!(
             pruning.receipts <= self.parts.frontier.size(),
             "receipts must be committed before they are pruned"
         );
-        batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
 
         // Keep the results of the last `span` pruned blocks. Their transactions may not have
         // expired yet, and future snapshots must include the results of all unexpired transactions.
         let remembered = pruning.floor.minus(self.span);
-        let results = remembered.0.to_be_bytes();
-        batch.delete_range(RESULTS, Range::between(&[], &results));
-        long_results::prune(&**self.index.tables(), remembered)?;
-        self.forget_batches(first)
+        let above = pruning.floor.next().0;
+        let below = |end: u64| Range::between(&[], &end.to_be_bytes());
+        let ranges = [
+            (SEQUENCES, below(pruning.receipts)),
+            (BLOCKS, below(above)),
+            (CERTIFICATES, below(above)),
+            (RESULTS, below(remembered.0)),
+            (TILES, ReceiptTiles::forgotten(pruning.receipts)),
+        ];
+
+        let tables = &**self.index.tables();
+        thin_out(tables, ranges.clone())?;
+        long_results::prune(tables, remembered)?;
+        self.forget_batches(first)?;
+
+        let mut rest = Batch::new();
+        for (table, range) in ranges {
+            rest.delete_range(table, range);
+        }
+        tables.commit(rest)
     }
 
     /// Deletes the rows of batches in the log files numbered below `first`, in several commits.
