@@ -200,14 +200,14 @@ pub(crate) fn proposed_in(values: &dyn Forgettable, state: &dyn Reader) -> BTree
     }
 }
 
-fn number_in(names: &[Name], digest: Digest) -> Option<u64> {
+pub(crate) fn number_in(names: &[Name], digest: Digest) -> Option<u64> {
     names.iter().find_map(|name| match *name {
         Name::Value(number, found) if found == digest => Some(number),
         Name::Value(..) | Name::Floor(_) | Name::Work => None,
     })
 }
 
-fn read_intact(
+pub(crate) fn read_intact(
     files: &Files,
     place: &Place,
     number: u64,

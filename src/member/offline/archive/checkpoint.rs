@@ -132,12 +132,8 @@ pub(crate) struct Segments<'a> {
 }
 
 impl<'a> Segments<'a> {
-    pub(crate) fn new(objects: &'a Objects, chain: &Digest, snapshot: &'a StoredSnapshot) -> Self {
-        Self::of(objects, chain, snapshot.manifest.leaves())
-    }
-
-    /// Like [`Segments::new`], for only some of a checkpoint's segments.
-    pub(crate) fn of(objects: &'a Objects, chain: &Digest, leaves: &'a [Leaf]) -> Self {
+    /// Prepares to read `leaves`, which are all or some of a checkpoint's segments.
+    pub(crate) fn new(objects: &'a Objects, chain: &Digest, leaves: &'a [Leaf]) -> Self {
         Self {
             objects,
             chain: *chain,

@@ -120,25 +120,14 @@ impl Stretch {
         }
     }
 
-    fn ends(&self) -> Option<(&Planned, &Planned)> {
-        Some((self.blocks.first()?, self.blocks.last()?))
-    }
-
     /// Returns the first and the last height.
     pub(super) fn heights(&self) -> (Height, Height) {
-        let (first, last) = self.ends().expect("a block range must not be empty");
-        (first.header.height, last.header.height)
-    }
-
-    /// Returns the digest of the last header.
-    pub(super) fn digest(&self) -> Digest {
-        let (_, last) = self.ends().expect("a block range must not be empty");
-        last.digest
+        (self.blocks[0].header.height, self.last().height)
     }
 
     /// Returns the last header.
     pub(super) fn last(&self) -> &Header {
-        let (_, last) = self.ends().expect("a block range must not be empty");
+        let last = self.blocks.last().expect("a block range must not be empty");
         &last.header
     }
 
@@ -505,8 +494,8 @@ impl Cutter {
         let certificate = self.certificate.clone()?;
         let height = certificate.ballot.height;
         let stretch = self.waiting.front().unwrap_or(&self.growing);
-        let (first, last) = stretch.ends()?;
-        let is_within = first.header.height <= height && height <= last.header.height;
+        let first = stretch.blocks.first()?;
+        let is_within = first.header.height <= height && height <= stretch.last().height;
         is_within.then_some((stretch, certificate))
     }
 }

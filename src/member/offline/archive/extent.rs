@@ -78,6 +78,15 @@ pub(crate) struct ExtentError {
     pub(crate) what: String,
 }
 
+impl From<&str> for ExtentError {
+    fn from(what: &str) -> Self {
+        Self {
+            height: None,
+            what: what.into(),
+        }
+    }
+}
+
 /// Returns the maximum size of an archive object that contains blocks. An object ends only after it
 /// has reached [`EXTENT_BYTES`], so its last block can exceed that target. The maximum is therefore
 /// the target, plus the largest possible block with its batches, plus a proof.
@@ -113,16 +122,20 @@ impl Writer {
 
     /// Appends a batch or another part, prefixed with its length.
     pub(super) fn part(&mut self, bytes: &[u8]) {
-        let length =
-            u32::try_from(bytes.len()).expect("a header, body or batch must be under 4 GiB");
-        self.0.extend_from_slice(&length.to_le_bytes());
-        self.0.extend_from_slice(bytes);
+        put_part(&mut self.0, bytes);
     }
 
     /// Appends the checksum and returns the extent.
     pub(super) fn finish(self) -> Bytes {
         seal(self.0)
     }
+}
+
+/// Appends `bytes` with their length in front.
+pub(super) fn put_part(out: &mut Vec<u8>, bytes: &[u8]) {
+    let length = u32::try_from(bytes.len()).expect("a part of an object must be under 4 GiB");
+    out.extend_from_slice(&length.to_le_bytes());
+    out.extend_from_slice(bytes);
 }
 
 /// Returns the encoded size of a block with its batches. An archive object stores each batch only
@@ -161,18 +174,14 @@ pub(super) fn sealed(bytes: &Bytes) -> Option<(Bytes, bool)> {
 impl Extent {
     /// Decodes and checks an extent. The error gives the first invalid height.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, ExtentError> {
-        let fails = |what: &str| ExtentError {
-            height: None,
-            what: what.into(),
-        };
-        let (content, is_whole) = sealed(bytes).ok_or_else(|| fails(TRUNCATED))?;
-        let (opening, mut reader) = read_opening(&content).map_err(fails)?;
+        let (content, is_whole) = sealed(bytes).ok_or(TRUNCATED)?;
+        let (opening, mut reader) = read_opening(&content)?;
 
-        let invalid_range = || fails("its range of heights is invalid");
+        let invalid_range = "its range of heights is invalid";
         let distance = opening.last.0.checked_sub(opening.first.0);
-        let count = distance.ok_or_else(invalid_range)?.saturating_add(1);
+        let count = distance.ok_or(invalid_range)?.saturating_add(1);
         if count > EXTENT_BLOCKS_MAX as u64 || opening.first == Height(0) {
-            return Err(invalid_range());
+            return Err(invalid_range.into());
         }
 
         let mut extent = Self {
@@ -200,7 +209,7 @@ impl Extent {
         }
 
         if !is_whole {
-            return Err(fails("its contents do not match its checksum"));
+            return Err("its contents do not match its checksum".into());
         }
         Ok(extent)
     }

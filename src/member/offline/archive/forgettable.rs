@@ -27,6 +27,8 @@ use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
 use super::names::version_notes;
+use super::upload::create;
+use crate::stored_values::{number_in, read_intact};
 
 /// The pause after a comparison, as a multiple of the time that it took.
 const REST_FACTOR: u32 = 100;
@@ -92,8 +94,7 @@ impl Mirror {
             None => None,
         };
         for place in changed.iter().flatten() {
-            let mut held = listed_under(objects, chain, &format!("/{place}"))?;
-            let theirs = held.remove(place).unwrap_or_default();
+            let theirs = names_of(objects, chain, place)?;
             self.update(objects, chain, place, &theirs, &mut tally)?;
         }
 
@@ -152,7 +153,7 @@ impl Mirror {
 
     fn places_in(&self, shard: u8) -> Result<Vec<Place>, ArchiveError> {
         let places = self.files.places_in(shard);
-        places.map_err(|source| self.unreadable(source))
+        places.map_err(|source| unreadable(&self.files, source))
     }
 
     /// Mirrors one key, and records a failure of the archive in `tally`.
@@ -165,7 +166,7 @@ impl Mirror {
         tally: &mut Tally,
     ) -> Result<(), ArchiveError> {
         let ours = self.files.names(place);
-        let ours = ours.map_err(|source| self.unreadable(source))?;
+        let ours = ours.map_err(|source| unreadable(&self.files, source))?;
 
         let began = Instant::now();
         match self.mirror(objects, chain, place, &ours, theirs) {
@@ -212,30 +213,38 @@ impl Mirror {
             if let Name::Value(number, digest) = *name
                 && theirs.binary_search(name).is_err()
             {
-                let bytes = match self.files.read(place, number, digest) {
-                    Ok(Some(salted)) => salted.to_bytes(),
-                    Ok(None) => continue,
-                    // Skip a damaged file. Failing here would keep this round from deleting erased
-                    // values from the archive. `verify --dir` reports the damage.
-                    Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
-                    Err(source) => return Err(self.unreadable(source)),
-                };
-
-                let length = bytes.len() as u64;
-                if objects.create(&object(chain, place, *name), bytes)? {
-                    written += length;
-                }
+                let object = object(chain, place, *name);
+                written += upload_value(objects, &object, &self.files, place, number, digest)?;
             }
         }
 
         erased?;
         Ok(written)
     }
+}
 
-    fn unreadable(&self, source: io::Error) -> ArchiveError {
-        let path = self.files.0.clone();
-        ObjectsError::Folder { path, source }.into()
+/// Copies a value from `files` to `object`, and returns how many bytes were written.
+///
+/// A damaged file is skipped, because a failure would keep the round from deleting erased values
+/// from the archive.
+pub(super) fn upload_value(
+    objects: &Objects,
+    object: &str,
+    files: &Files,
+    place: &Place,
+    number: u64,
+    digest: Digest,
+) -> Result<u64, ArchiveError> {
+    match read_intact(files, place, number, digest) {
+        Ok(Some(salted)) => Ok(create(objects, object, salted.to_bytes())?),
+        Ok(None) => Ok(0),
+        Err(source) => Err(unreadable(files, source)),
     }
+}
+
+pub(super) fn unreadable(files: &Files, source: io::Error) -> ArchiveError {
+    let path = files.0.clone();
+    ObjectsError::Folder { path, source }.into()
 }
 
 /// Returns the object name for a value, or for a floor (a marker that earlier versions are erased).
@@ -279,6 +288,12 @@ fn listed_under(
     Ok(held)
 }
 
+/// Returns the sorted names of the objects that the archive has for one key.
+fn names_of(objects: &Objects, chain: &Digest, place: &Place) -> Result<Vec<Name>, ObjectsError> {
+    let mut held = listed_under(objects, chain, &format!("/{place}"))?;
+    Ok(held.remove(place).unwrap_or_default())
+}
+
 /// Returns the version number of the archived value at `place` that has the salted digest `digest`.
 pub(crate) fn number_of(
     objects: &Objects,
@@ -286,14 +301,7 @@ pub(crate) fn number_of(
     place: &Place,
     digest: Digest,
 ) -> Result<Option<u64>, ObjectsError> {
-    let listed = objects.list(&format!("{chain}/{FOLDER}/{place}"))?;
-    let mut names = listed
-        .iter()
-        .filter_map(|object| parse(chain, &object.name));
-    Ok(names.find_map(|(_, name)| match name {
-        Name::Value(number, stored) if stored == digest => Some(number),
-        Name::Value(..) | Name::Floor(_) | Name::Work => None,
-    }))
+    Ok(number_in(&names_of(objects, chain, place)?, digest))
 }
 
 /// Fetches the value of a version if it exists. The inner error means that the object is damaged.

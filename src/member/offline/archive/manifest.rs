@@ -6,7 +6,7 @@ use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium_checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest};
 use consortium_host::snapshots::{Proof, StoredSnapshot};
 
-use super::extent::{TRUNCATED, after_head, seal, sealed};
+use super::extent::{TRUNCATED, after_head, put_part, seal, sealed};
 
 const HEAD: &[u8; 22] = b"consortium manifest 1\n";
 /// The encoded size of a segment's section, length and digest.
@@ -19,9 +19,8 @@ pub(super) const MANIFEST_BYTES_MAX: u64 =
 pub(super) fn encode(snapshot: &StoredSnapshot) -> Bytes {
     let proof = snapshot.proof.as_ref();
     let proof = codec::encode(proof.expect("only a certified snapshot may be archived"));
-    let length = u32::try_from(proof.len()).expect("a proof must be under 4 GiB");
-
-    let mut out = [&HEAD[..], &length.to_le_bytes(), &proof].concat();
+    let mut out = HEAD.to_vec();
+    put_part(&mut out, &proof);
     out.extend(snapshot.manifest.leaves().iter().flat_map(codec::encode));
     seal(out)
 }

@@ -168,25 +168,13 @@ impl ArchiveError {
     /// Returns whether a retry may succeed, for example because the store did not respond or the
     /// log was pruned while it was being read.
     pub fn may_pass(&self) -> bool {
-        match self {
-            Self::Objects(error) => matches!(error, ObjectsError::Failed { .. }),
-            Self::Log(error) => matches!(
-                error,
-                LogError::Io { .. } | LogError::Missing { .. } | LogError::Pruned { .. }
-            ),
-            Self::Config(_)
-            | Self::Genesis(_)
-            | Self::Store(_)
-            | Self::Record { .. }
-            | Self::OtherChain { .. }
-            | Self::Gap { .. }
-            | Self::Differs { .. }
-            | Self::Unlinked { .. }
-            | Self::Diverges { .. }
-            | Self::Uncovered { .. }
-            | Self::Batch { .. }
-            | Self::Object { .. } => false,
-        }
+        matches!(
+            self,
+            Self::Objects(ObjectsError::Failed { .. })
+                | Self::Log(
+                    LogError::Io { .. } | LogError::Missing { .. } | LogError::Pruned { .. }
+                )
+        )
     }
 }
 

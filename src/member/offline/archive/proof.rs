@@ -14,7 +14,7 @@ use consortium_crypto::Digest;
 
 use super::extent::{
     EXTENT_BLOCKS_MAX, Extent, ExtentError, OPENING_BYTES, Opening, TRUNCATED, after_head,
-    read_opening, seal, sealed,
+    put_part, read_opening, seal, sealed,
 };
 
 /// The first bytes of a proof.
@@ -44,16 +44,9 @@ impl Proof {
     /// Encodes the proof.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = HEAD.to_vec();
-        let mut part = |bytes: Vec<u8>| {
-            let length =
-                u32::try_from(bytes.len()).expect("a header or certificate must be under 4 GiB");
-            out.extend_from_slice(&length.to_le_bytes());
-            out.extend_from_slice(&bytes);
-        };
-
-        part(codec::encode(&self.certificate));
+        put_part(&mut out, &codec::encode(&self.certificate));
         for header in &self.headers {
-            part(codec::encode(header));
+            put_part(&mut out, &codec::encode(header));
         }
         seal(out)
     }
@@ -149,11 +142,7 @@ pub(super) fn split_tail(bytes: &Bytes) -> Result<(Bytes, Bytes), &'static str> 
 
 /// Decodes the tail object into the newest blocks and their proof.
 pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError> {
-    let wrong = |what: &str| ExtentError {
-        height: None,
-        what: what.into(),
-    };
-    let (extent, proof) = split_tail(bytes).map_err(wrong)?;
+    let (extent, proof) = split_tail(bytes)?;
 
     let extent = Extent::decode(&extent)?;
     let proof = Proof::decode(&proof).map_err(|what| ExtentError {

@@ -22,7 +22,7 @@ use consortium_datadir::forgettable::{OpenValues, PROPOSED_FOLDER};
 use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
-use super::forgettable::fetch_object;
+use super::forgettable::{fetch_object, unreadable, upload_value};
 use super::names::{subfolder, version_notes};
 
 /// How often the archive is compared although nothing has changed in the member's directory. This
@@ -146,7 +146,9 @@ impl ProposedMirror {
             return Ok(None);
         }
         let local = self.read_local();
-        local.map(Some).map_err(|source| self.unreadable(source))
+        local
+            .map(Some)
+            .map_err(|source| unreadable(&self.files, source))
     }
 
     fn read_local(&self) -> io::Result<Local> {
@@ -211,25 +213,17 @@ impl ProposedMirror {
                 continue;
             }
 
-            let bytes = match self.files.read(&value.place, value.height, value.digest) {
-                Ok(Some(salted)) => salted.to_bytes(),
-                Ok(None) => continue,
-                // The member erases a damaged file, and fetches the value again.
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
-                Err(source) => return Err(self.unreadable(source)),
-            };
-
-            let length = bytes.len() as u64;
-            if objects.create(&value.object(chain), bytes)? {
-                written += length;
-            }
+            let object = value.object(chain);
+            written += upload_value(
+                objects,
+                &object,
+                &self.files,
+                &value.place,
+                value.height,
+                value.digest,
+            )?;
         }
         Ok(written)
-    }
-
-    fn unreadable(&self, source: io::Error) -> ArchiveError {
-        let path = self.files.0.clone();
-        ObjectsError::Folder { path, source }.into()
     }
 }
 

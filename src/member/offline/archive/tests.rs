@@ -10,7 +10,6 @@ use consortium_blocks::codec;
 use consortium_blocks::{BatchRef, BlockRef, Body, FORMAT_VERSION, Header, ReceiptRoot};
 use consortium_committee::{Certificate, Kind as Vote, Regency, SeatSet, ViewId};
 use consortium_crypto::{Domain, Signature};
-use consortium_datadir::Config;
 use consortium_datadir::testing::World;
 use consortium_replica::Record;
 use consortium_storage::Objects;
@@ -20,19 +19,18 @@ use super::proof::encode_tail;
 use super::*;
 
 /// Extents of seven blocks, so that a short story has several.
-const SHORT: Cut = Cut {
+pub(crate) const SHORT: Cut = Cut {
     blocks: 7,
     bytes: u64::MAX,
 };
 
-fn open(dir: &Path, world: &World, store: Objects) -> Result<Archiver, ArchiveError> {
-    let config = Config::load(dir).expect("its settings");
-    Archiver::with(dir, &config, &world.genesis, store, SHORT)
+pub(crate) fn archive(dir: &Path, store: Objects) -> Result<Round, ArchiveError> {
+    let mut progress = |done, total| assert!(done <= total, "progress has an end");
+    Archiver::with(dir, store, SHORT)?.round(&mut progress)
 }
 
-fn archive(dir: &Path, world: &World, store: Objects) -> Result<Round, ArchiveError> {
-    let mut progress = |done, total| assert!(done <= total, "progress has an end");
-    open(dir, world, store)?.round(&mut progress)
+pub(crate) fn open(dir: &Path, store: Objects) -> Archiver {
+    Archiver::with(dir, store, SHORT).expect("opened")
 }
 
 /// Every object, by name.
@@ -347,8 +345,8 @@ fn members_with_different_certificates_write_equal_extents() {
     let (ours, theirs) = (Objects::in_memory(2), Objects::in_memory(2));
     let [store, look] = <[Objects; 2]>::try_from(ours).ok().expect("two");
     let [other_store, other_look] = <[Objects; 2]>::try_from(theirs).ok().expect("two");
-    let round = archive(&world.member(), &world, store).expect("archived");
-    let same = archive(&other, &world, other_store).expect("archived");
+    let round = archive(&world.member(), store).expect("archived");
+    let same = archive(&other, other_store).expect("archived");
     assert!(round.written >= 5, "{round:?}");
     assert_eq!(round.height, Height(40));
     assert_eq!((round.written, round.height), (same.written, same.height));
@@ -376,7 +374,7 @@ fn many_archivers_at_once_leave_every_extent_once() {
     for mut stores in [Objects::in_memory(7), (0..7).map(|_| local()).collect()] {
         let look = stores.pop().expect("seven");
         let rounds: Vec<Round> = thread::scope(|scope| {
-            let (member, other, world) = (world.member(), &other, &world);
+            let (member, other) = (world.member(), &other);
             let archivers: Vec<_> = { stores }
                 .into_iter()
                 .enumerate()
@@ -386,7 +384,7 @@ fn many_archivers_at_once_leave_every_extent_once() {
                     } else {
                         other.clone()
                     };
-                    scope.spawn(move || archive(&dir, world, store).expect("archived"))
+                    scope.spawn(move || archive(&dir, store).expect("archived"))
                 })
                 .collect();
             let joined = archivers.into_iter();
@@ -418,16 +416,16 @@ fn an_archiver_goes_on_where_another_one_ended() {
     let story = world.story(40);
     let other = world.observe(&story[..up_to(&story, 20)]);
     let mut stores = Objects::in_memory(4);
-    let round = archive(&other, &world, stores.pop().expect("a store")).expect("archived");
+    let round = archive(&other, stores.pop().expect("a store")).expect("archived");
     assert_eq!(round.height, Height(20));
     assert!(round.tail.is_some_and(|tail| tail.written));
     world.write_log(&story);
     let first = round.written;
-    let round = archive(&world.member(), &world, stores.pop().expect("a store")).expect("archived");
+    let round = archive(&world.member(), stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.height, round.present), (Height(40), first));
     // Who is behind changes nothing.
     let before = objects(&stores[0]);
-    let round = archive(&other, &world, stores.pop().expect("a store")).expect("archived");
+    let round = archive(&other, stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.height, round.bytes), (Height(40), 0));
     assert_eq!(round.member_height, Height(20));
     assert_eq!(objects(&stores[0]), before);
@@ -441,7 +439,7 @@ fn a_follower_writes_what_is_new_and_the_tail_goes_forward() {
     let mut stores = Objects::in_memory(2);
     world.write_log(&story[..at(12)]);
     let store = stores.pop().expect("a store");
-    let mut archiver = open(&world.member(), &world, store).expect("opened");
+    let mut archiver = open(&world.member(), store);
     let mut round = || archiver.round(&mut |_, _| {}).expect("archived");
     let told = |round: &Round| (round.written, round.extents_height.0, round.height.0);
     assert_eq!(told(&round()), (1, 7, 12));
@@ -472,7 +470,7 @@ fn a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done() {
         // What the other one writes meanwhile.
         world.write_log(&story);
         let mut aside = Objects::in_memory(2);
-        archive(&world.member(), &world, aside.pop().expect("two")).expect("archived");
+        archive(&world.member(), aside.pop().expect("two")).expect("archived");
         let theirs = aside[0].get(&name, 1 << 30).expect("a tail");
         let (other, mut store) = (stores.pop().expect("three"), stores.pop().expect("two"));
         let (tail_name, longer) = (name.clone(), theirs.clone());
@@ -482,7 +480,7 @@ fn a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done() {
             }
         });
         let slow = world.observe(&story[..up_to(&story, 36)]);
-        let round = archive(&slow, &world, store).expect("archived");
+        let round = archive(&slow, store).expect("archived");
         assert_eq!(
             (round.extents_height, round.height),
             (Height(35), Height(40))
@@ -499,7 +497,7 @@ fn a_tail_that_only_says_that_it_is_long_is_replaced() {
     let name = tail(&world.genesis.chain());
     world.write_log(&story);
     let mut stores = Objects::in_memory(4);
-    archive(&world.member(), &world, stores.pop().expect("four")).expect("archived");
+    archive(&world.member(), stores.pop().expect("four")).expect("archived");
     let held = stores[0].get(&name, 1 << 30).expect("a tail");
     // Its last height, and the chain, in the opening of the extent in it.
     for (at, bytes) in [(94, 1_000_000_000_000u64.to_le_bytes()), (46, [0xEE; 8])] {
@@ -507,7 +505,7 @@ fn a_tail_that_only_says_that_it_is_long_is_replaced() {
         changed[at..at + 8].copy_from_slice(&bytes);
         stores[0].replace(&name, changed.into()).expect("replaced");
         let store = stores.pop().expect("two more");
-        let round = archive(&world.member(), &world, store).expect("archived");
+        let round = archive(&world.member(), store).expect("archived");
         assert_eq!(round.height, Height(40));
         assert!(round.tail.is_some_and(|tail| tail.written), "{round:?}");
         assert_eq!(stores[0].get(&name, 1 << 30).expect("a tail"), held);
@@ -527,13 +525,13 @@ fn a_log_that_begins_later_goes_on_with_an_archive_and_else_names_the_gap() {
     let pruned: Vec<Record> = story.iter().filter(|r| !is_cut(r)).cloned().collect();
     let pruned = world.observe(&pruned);
     let mut stores = Objects::in_memory(3);
-    let gap = archive(&pruned, &world, stores.pop().expect("a store")).expect_err("a gap");
+    let gap = archive(&pruned, stores.pop().expect("a store")).expect_err("a gap");
     let told = "heights 1 to 15 are neither in the archive nor in this member's log";
     assert_eq!(gap.to_string(), told);
     assert_eq!(objects(&stores[0]), [], "nothing was written");
-    let whole = archive(&world.member(), &world, stores.pop().expect("a store")).expect("archived");
+    let whole = archive(&world.member(), stores.pop().expect("a store")).expect("archived");
     assert!(whole.extents_height > Height(15));
-    let round = archive(&pruned, &world, stores.pop().expect("a store")).expect("archived");
+    let round = archive(&pruned, stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.written, round.height), (0, Height(40)));
 }
 
@@ -544,7 +542,7 @@ fn a_log_file_that_is_pruned_while_it_is_read_does_not_fail_the_run() {
     assert!(positions.last().is_some_and(|it| it.file > 1));
     let mut stores = Objects::in_memory(2);
     let (mut ours, theirs) = (stores.remove(0), stores.remove(0));
-    let other = Mutex::new(Some(open(&world.member(), &world, theirs).expect("opened")));
+    let other = Mutex::new(Some(open(&world.member(), theirs)));
     let oldest = world.member().join("data/log/00000001.log");
     ours.tell_before(move |act, _| {
         let mut other = other.lock().expect("no panic");
@@ -553,7 +551,7 @@ fn a_log_file_that_is_pruned_while_it_is_read_does_not_fail_the_run() {
             std::fs::remove_file(&oldest).expect("pruned");
         }
     });
-    let round = archive(&world.member(), &world, ours).expect("archived");
+    let round = archive(&world.member(), ours).expect("archived");
     assert_eq!((round.height, round.written), (Height(80), 0));
 }
 
@@ -563,7 +561,7 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
     let story = world.story(40);
     world.write_log(&story);
     let mut stores = Objects::in_memory(3);
-    archive(&world.member(), &world, stores.pop().expect("a store")).expect("archived");
+    archive(&world.member(), stores.pop().expect("a store")).expect("archived");
     let look = stores.pop().expect("a store");
     // The newest extent has another last block.
     let all = objects(&look);
@@ -590,7 +588,7 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
     }
     look.replace(name, writer.finish()).expect("replaced");
     let before = objects(&look);
-    let refused = archive(&world.member(), &world, stores.pop().expect("a store"));
+    let refused = archive(&world.member(), stores.pop().expect("a store"));
     let told = refused.expect_err("another chain").to_string();
     let height = read.opening.last;
     assert_eq!(
@@ -627,14 +625,14 @@ fn a_log_that_starts_within_the_tail_continues_the_archive_without_a_gap() {
     let mut stores = Objects::in_memory(3);
     let mut store = || stores.pop().expect("a store");
     world.write_log(&story[..up_to(&story, 8)]);
-    let mut follower = open(&world.member(), &world, store()).expect("opened");
+    let mut follower = open(&world.member(), store());
     let mut follow = || follower.round(&mut |_, _| {}).expect("archived");
     follow();
     world.write_log(&story[up_to(&story, 8)..up_to(&story, 12)]);
     assert_eq!(follow().height, Height(12));
     let mut pruned = story[..up_to(&story, 24)].to_vec();
     pruned.retain(|it| !matches!(it, Record::Block(block) if block.header.height.0 <= 10));
-    let round = archive(&world.observe(&pruned), &world, store()).expect("archived");
+    let round = archive(&world.observe(&pruned), store()).expect("archived");
     assert_eq!(round.height, Height(24));
     // The first writer, which is still running, adopts the new boundaries.
     world.write_log(&story[up_to(&story, 12)..]);
@@ -694,7 +692,7 @@ fn a_follower_fills_an_archive_again_that_has_gone_back_to_an_older_copy() {
     let chain = world.genesis.chain();
     let mut stores = Objects::in_memory(2);
     world.write_log(&story[..up_to(&story, 4)]);
-    let mut follower = open(&world.member(), &world, stores.remove(1)).expect("opened");
+    let mut follower = open(&world.member(), stores.remove(1));
     let mut follow = || follower.round(&mut |_, _| {}).expect("archived");
     let store = &stores[0];
 
@@ -727,14 +725,14 @@ fn lost_blocks_are_a_problem_until_a_member_replaces_them() {
     world.write_log(&story);
     let mut stores = Objects::in_memory(4);
     let mut store = || stores.pop().expect("a store");
-    archive(&world.member(), &world, store()).expect("archived");
+    archive(&world.member(), store()).expect("archived");
     let lost = name(&world.genesis.chain(), Kind::Extent, Height(8), Height(14));
     store().remove(&lost).expect("removed");
 
     let mut pruned = story.clone();
     pruned.retain(|record| !matches!(record, Record::Block(block) if block.header.height.0 <= 10));
     for (dir, is_lost) in [(world.observe(&pruned), true), (world.member(), false)] {
-        let mut archiver = open(&dir, &world, store()).expect("opened");
+        let mut archiver = open(&dir, store());
         archiver.round(&mut |_, _| {}).expect("archived");
         let problem = archiver.loss_problem();
         let names_them = problem.map(|problem| problem.contains("lost the blocks 8 to 14"));

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_blocks::{BlockRef, Genesis, Header};
+use consortium_blocks::{BlockRef, Header};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
 use consortium_datadir::forgettable::files::{FOLDER, Files};
@@ -147,20 +147,14 @@ impl Archiver {
     /// Fails if the member's files or the archive cannot be read, or if the archive's last extent
     /// is invalid.
     pub fn open(dir: &Path, objects: Objects) -> Result<Self, ArchiveError> {
-        let config = Config::load(dir)?;
-        let genesis = read_genesis(dir, &config)?;
-        Self::with(dir, &config, &genesis, objects, Cut::FORMAT)
+        Self::with(dir, objects, Cut::FORMAT)
     }
 
     /// Like [`Archiver::open`], but with different limits on how many blocks and bytes go into one
     /// object.
-    pub(crate) fn with(
-        dir: &Path,
-        config: &Config,
-        genesis: &Genesis,
-        objects: Objects,
-        cut: Cut,
-    ) -> Result<Self, ArchiveError> {
+    pub(crate) fn with(dir: &Path, objects: Objects, cut: Cut) -> Result<Self, ArchiveError> {
+        let config = Config::load(dir)?;
+        let genesis = read_genesis(dir, &config)?;
         let data = dir.join(&config.data);
         let store = Store::read_id(&data)?;
         let folder = data.join("log");
@@ -556,19 +550,29 @@ impl Archiver {
         }
 
         if held.is_none() || !known.is_some_and(|known| known.has_proof) {
-            self.write_proof(&proof_name, proof, stretch, round)
-                .map_err(|error| error.unwrap_or_else(|what| differs(&proof_name, what)))?;
+            let last = stretch.last();
+            let check = |stored: &Bytes| Proof::decode(stored)?.covers(last, last.digest());
+            let created =
+                self.create(&proof_name, &proof.encode(), PROOF_BYTES_MAX, check, round)?;
+            created.map_err(|what| differs(&proof_name, what))?;
         }
-        let is_new = match held {
-            Some(_) => false,
-            None => {
-                let bytes = stretch.encode(first, last, &self.log)?;
-                self.write_extent(&extent, bytes, round)
-                    .map_err(|error| error.unwrap_or_else(|what| differs(&extent, what)))?
-            }
-        };
+        if held.is_some() {
+            round.present += 1;
+            return Ok(());
+        }
 
-        if is_new {
+        let bytes = stretch.encode(first, last, &self.log)?;
+        let check = |stored: &Bytes| {
+            if *stored == bytes {
+                return Ok(());
+            }
+            let length = stored.len();
+            Err(format!(
+                "the existing file ({length} bytes) has different contents"
+            ))
+        };
+        let created = self.create(&extent, &bytes, bytes.len() as u64, check, round)?;
+        if created.map_err(|what| differs(&extent, what))? {
             round.written += 1;
         } else {
             round.present += 1;
@@ -576,68 +580,30 @@ impl Archiver {
         Ok(())
     }
 
-    /// Writes the object for a range of blocks, and returns whether it was new. If a different
-    /// object already has this name, the inner error describes the difference.
-    fn write_extent(
-        &self,
-        name: &str,
-        bytes: Bytes,
-        round: &mut Round,
-    ) -> Result<bool, Result<ArchiveError, String>> {
-        let most = bytes.len() as u64;
-        match self.create(name, bytes.clone(), most, round)? {
-            None => Ok(true),
-            Some(held) if held == bytes => Ok(false),
-            Some(held) => Err(Err(format!(
-                "the existing file ({} bytes) has different contents",
-                held.len()
-            ))),
-        }
-    }
-
-    /// Writes the proof for a range of blocks. If the archive already has a proof with this name,
-    /// checks that the existing proof is for the same blocks.
-    fn write_proof(
-        &self,
-        name: &str,
-        proof: &Proof,
-        stretch: &Stretch,
-        round: &mut Round,
-    ) -> Result<(), Result<ArchiveError, String>> {
-        let Some(held) = self.create(name, proof.encode(), PROOF_BYTES_MAX, round)? else {
-            return Ok(());
-        };
-        let held = Proof::decode(&held).map_err(Err)?;
-        held.covers(stretch.last(), stretch.digest()).map_err(Err)
-    }
-
-    /// Creates an object. If it already exists, returns its contents, which may have at most `most`
-    /// bytes.
+    /// Creates an object, and returns whether it was new. An existing object may have at most `most`
+    /// bytes and must pass `check`. Otherwise the inner error describes the difference.
     fn create(
         &self,
         name: &str,
-        bytes: Bytes,
+        bytes: &Bytes,
         most: u64,
+        check: impl Fn(&Bytes) -> Result<(), String>,
         round: &mut Round,
-    ) -> Result<Option<Bytes>, Result<ArchiveError, String>> {
-        let outer = |error| Ok(ArchiveError::Objects(error));
+    ) -> Result<Result<bool, String>, ObjectsError> {
         let mut tries = 0;
-        loop {
-            let length = bytes.len() as u64;
-            if self.objects.create(name, bytes.clone()).map_err(outer)? {
-                round.bytes += length;
-                return Ok(None);
-            }
-
+        while !self.objects.create(name, bytes.clone())? {
             tries += 1;
             match self.objects.get(name, most) {
-                Ok(held) => return Ok(Some(held)),
-                Err(error @ ObjectsError::TooLong { .. }) => return Err(Err(error.to_string())),
+                Ok(stored) => return Ok(check(&stored).map(|()| false)),
+                Err(error @ ObjectsError::TooLong { .. }) => return Ok(Err(error.to_string())),
                 // We conflicted with another writer whose upload also failed, so try again.
                 Err(ObjectsError::Missing { .. }) if tries < TRIES => {}
-                Err(error) => return Err(outer(error)),
+                Err(error) => return Err(error),
             }
         }
+
+        round.bytes += bytes.len() as u64;
+        Ok(Ok(true))
     }
 
     /// Adds the newest certified blocks to the tail, and notes where the archive now ends.

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use consortium_blocks::{Body, Genesis, Header, Step};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_storage::{Objects, ObjectsError};
+use consortium_storage::Objects;
 
 use super::history::{Branch, Comparison, History, Relation, Unknown, relate};
 use crate::archive::{self, Extent, Kind, Listing, PROOF_BYTES_MAX, ReadError, extent_bytes_max};
+use crate::verify::{invalid, unfetched};
 use crate::{ReadArchiveError, VerifyError};
 
 type Result<T> = std::result::Result<T, ReadArchiveError>;
@@ -71,13 +72,6 @@ pub fn compare_with_archive(
     } else {
         Comparison::Unknown(Unknown::NotArchived)
     })
-}
-
-fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
-    ReadArchiveError::Invalid {
-        object: object.to_owned(),
-        what: what.to_string(),
-    }
 }
 
 /// An extent or a piece of the tail, with the heights that it claims to have.
@@ -201,12 +195,8 @@ impl<'a> Archive<'a> {
     }
 
     fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes> {
-        match self.objects.get(name, bytes_max) {
-            Err(error @ (ObjectsError::Missing { .. } | ObjectsError::TooLong { .. })) => {
-                Err(invalid(name, error))
-            }
-            other => Ok(other.map_err(VerifyError::from)?),
-        }
+        let bytes = self.objects.get(name, bytes_max);
+        bytes.map_err(|error| unfetched(name, error))
     }
 
     /// Goes back from `branch` to its last block in a view that `history` has too. Returns `None`

@@ -306,12 +306,7 @@ impl<'a> Walk<'a> {
                 self.wrong(name, height, error.to_string());
                 Ok(None)
             }
-            Err(
-                error @ (ObjectsError::Address { .. }
-                | ObjectsError::Folder { .. }
-                | ObjectsError::Failed { .. }
-                | ObjectsError::Refused { .. }),
-            ) => Err(error),
+            Err(error) => Err(error),
         }
     }
 
@@ -470,7 +465,7 @@ impl<'a> Walk<'a> {
 
             self.blocks += 1;
             self.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
-            let linked = self.check_parent(block);
+            let linked = self.views.check_next(&self.last, block);
             // Record the committee change even if this block does not link to the previous one,
             // because later blocks are signed by the new committee.
             let handed = self.hand_over(block, *digest, position);
@@ -505,26 +500,6 @@ impl<'a> Walk<'a> {
                 self.breaks(name, height, what);
             }
         }
-    }
-
-    fn check_parent(&self, block: &Block) -> Result<(), String> {
-        let Tip {
-            header: tip,
-            digest: tip_digest,
-        } = &self.last;
-        let linked = block.header.follows(tip, tip_digest);
-        linked.map_err(|error| error.to_string())?;
-
-        let got = block.header.view;
-        let present = self.views.present().id();
-        if got != present {
-            return Err(format!(
-                "it belongs to view {got}, but the previous blocks lead to view {present}"
-            ));
-        }
-
-        let checked = block.body.check();
-        checked.map_err(|error| format!("its body: {error}"))
     }
 
     /// Queues the signatures of a checkpoint or reconfiguration block, and records the new view.

@@ -97,7 +97,7 @@ impl<'a> Checkpoints<'a> {
             }
         }
 
-        let segments = Segments::of(self.objects, self.context.founders.chain(), &leaves);
+        let segments = Segments::new(self.objects, self.context.founders.chain(), &leaves);
         for leaf in &leaves {
             on_bytes(leaf.bytes.into());
             match segments.fetch(leaf) {
@@ -119,7 +119,7 @@ impl<'a> Checkpoints<'a> {
         let chain = self.context.founders.chain();
         let height = snapshot.taken.height;
         self.context.prepare(height, on_bytes)?;
-        let segments = Segments::new(self.objects, chain, snapshot);
+        let segments = Segments::new(self.objects, chain, snapshot.manifest.leaves());
 
         // Many checkpoints can share a damaged segment, so try it before loading all the others.
         if let Some(leaf) = self.damaged.get()

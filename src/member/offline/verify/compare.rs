@@ -21,17 +21,18 @@ use consortium_datadir::store::receipt_tiles::TILES;
 use consortium_datadir::store::result_rows::result_rows;
 use consortium_datadir::store::saved_state::{PAGED, is_paged};
 use consortium_datadir::store::state_runs::{self, NAMED};
-use consortium_datadir::store::table_writer::{REMEMBERED, STANDING, Standing};
+use consortium_datadir::store::table_writer::{Boundary, REMEMBERED, STANDING, Standing};
 use consortium_datadir::store::{self, ids};
 use consortium_membership::register::Register;
 use consortium_replica::ledger::{IdChunk, IdScope, Parts, remembered};
 use consortium_replica::log_records::Name;
 use consortium_replica::{Applied, Ledger};
 use consortium_storage::{
-    PAGE_FILE, Position, Range, TableError, TableOptions, Tables, open_tables, verify_tables,
+    PAGE_FILE, Position, Range, TableError, TableOptions, Tables, copy_tables, open_tables,
+    verify_tables,
 };
 
-use super::files::{Scratch, copy};
+use super::files::Scratch;
 use super::findings::{Findings, Place, log_file};
 use super::meter::OnBytes;
 use super::receipt_tiles::{self, Span};
@@ -95,7 +96,7 @@ pub(super) fn open(
     }
 
     let target = scratch.folder(FOLDER);
-    copy(dir, &target).map_err(|source| VerifyError::Io {
+    copy_tables(dir, &target).map_err(|source| VerifyError::Io {
         path: target.clone(),
         source,
     })?;
@@ -136,6 +137,10 @@ pub(super) struct Compare {
     image: Option<Summary>,
     /// `None` if nothing has been committed yet.
     standing: Option<Standing>,
+    /// The snapshot from which the database was restored, or height 0.
+    restored: Boundary,
+    /// How far the database has been pruned.
+    pruned: Boundary,
     saved: Position,
     height: Height,
     blocks: Cursor,
@@ -218,6 +223,11 @@ impl Compare {
         let mut compare = Self {
             saved: standing.as_ref().map_or(start, Standing::saved),
             height: tip.unwrap_or(Height(0)),
+            restored: standing
+                .as_ref()
+                .map(|standing| standing.base)
+                .unwrap_or_default(),
+            pruned,
             standing,
             tables,
             image: None,
@@ -270,9 +280,7 @@ impl Compare {
 
     /// Returns the height of the snapshot that the database was restored from.
     pub(super) fn filled(&self) -> Height {
-        self.standing
-            .as_ref()
-            .map_or(Height(0), |standing| standing.base.height)
+        self.restored.height
     }
 
     /// Notes which database row should point to this log record. A block's row is compared now, and
@@ -311,7 +319,7 @@ impl Compare {
         }
 
         for digest in applied.block.body.batches().map(BatchRef::digest) {
-            if height > self.floor() {
+            if height > self.pruned.height {
                 self.batches.needed.insert(digest);
             }
             if let Some(position) = self.batches.named(digest) {
@@ -320,7 +328,7 @@ impl Compare {
         }
 
         // The log can reach further back than a database that was rebuilt from a snapshot.
-        let results = if height > self.floor() {
+        let results = if height > self.pruned.height {
             self.long_results.note(&*self.tables, applied)
         } else {
             Vec::new()
@@ -361,7 +369,7 @@ impl Compare {
     /// Notes the batches of a block that the replay skips because it starts from a later snapshot.
     /// The database must still have rows for those batches.
     pub(super) fn passed(&mut self, height: Height, body: &Body) {
-        if height > self.height || height <= self.floor() {
+        if height > self.height || height <= self.pruned.height {
             return;
         }
 
@@ -376,12 +384,17 @@ impl Compare {
         *needed = height.max(*needed);
     }
 
+    /// Reports a fault of the database at its own height.
+    fn fault(&self, findings: &mut Findings, what: String) {
+        findings.add(FOLDER, Place::Height(self.height), what);
+    }
+
     /// Compares the application's entries in the database with those in the replayed state.
     fn state(&mut self, replay: &Replay, findings: &mut Findings) {
         if let Some(saved) = &self.image {
             if let Some(part) = saved.difference(&Summary::of(replay.application(), &|_| ())) {
                 let what = format!("table {RUNS}: the replay gives a different {part}");
-                findings.add(FOLDER, Place::Height(self.height), what);
+                self.fault(findings, what);
             }
             return;
         }
@@ -432,17 +445,16 @@ impl Compare {
 
         for (field, _) in fields.iter().filter(|(_, is_same)| !is_same) {
             let what = format!("table {META}, metadata: the replay gives a different {field}");
-            findings.add(FOLDER, Place::Height(self.height), what);
+            self.fault(findings, what);
         }
     }
 
     /// Checks that the database and the replay agree on which executed transactions have not
     /// expired yet. The database is read in the same way as at startup.
     fn memory(&self, ledger: &Ledger, findings: &mut Findings) {
-        let place = Place::Height(self.height);
         let mut add = |what: String| {
             let what = format!("table {RESULTS}, remembered transactions: {what}");
-            findings.add(FOLDER, place, what);
+            self.fault(findings, what);
         };
 
         let found = store::remembered(&*self.tables, self.height, ledger.parameters(), &|| true);
@@ -488,29 +500,26 @@ impl Compare {
     /// boundary, and the first log file that startup reads. `newest` is the height of the newest
     /// trusted snapshot.
     fn check_boundaries(&self, newest: Height, findings: &mut Findings) {
-        let standing = self.standing.as_ref();
-        let restored = standing.map(|standing| standing.base).unwrap_or_default();
-        let base = restored.height;
-        if base > newest || (base == Height(0) && restored.receipts != 0) {
+        let base = self.restored.height;
+        if base > newest || (base == Height(0) && self.restored.receipts != 0) {
             let what = format!(
                 "table {META}: the database says that it was restored from a snapshot at \
                  height {base}, but this member has no such snapshot"
             );
-            findings.add(FOLDER, Place::Height(self.height), what);
+            self.fault(findings, what);
         }
 
-        let pruned = standing.map(|standing| standing.pruned).unwrap_or_default();
-        let floor = pruned.height;
-        let gone = pruned.receipts;
+        let floor = self.pruned.height;
+        let gone = self.pruned.receipts;
         if floor < base || (floor == Height(0) && gone != 0) {
             let what = format!(
                 "table {META}: the database says that it was pruned up to block {floor} \
                  ({gone} receipts), which contradicts its other metadata"
             );
-            findings.add(FOLDER, Place::Height(self.height), what);
+            self.fault(findings, what);
         }
 
-        if let Some(standing) = standing
+        if let Some(standing) = &self.standing
             && standing.settled > standing.saved.0
         {
             let settled = standing.settled;
@@ -518,7 +527,7 @@ impl Compare {
                 "table {META}: the next start would skip the log files before file {settled}, \
                  but the database has not applied all of them"
             );
-            findings.add(FOLDER, Place::Height(self.height), what);
+            self.fault(findings, what);
         }
 
         if let Some(floor) = self.base
@@ -560,7 +569,7 @@ impl Compare {
                     "the local database is at height {}, but the log ends below that",
                     self.height
                 );
-                findings.add(FOLDER, Place::Height(self.height), what);
+                self.fault(findings, what);
             }
             findings.note(format!(
                 "the local database is at height {}, but was compared with the log only up to \
@@ -617,13 +626,11 @@ impl Compare {
     /// Compares the stored Merkle tree of receipts with `edge`, the Merkle frontier that the replay
     /// produced.
     fn tiles(&mut self, edge: &Frontier, findings: &mut Findings) {
-        let standing = self.standing.as_ref();
-        let base = standing.map(|standing| standing.base).unwrap_or_default();
         let span = Span {
             edge,
-            base: base.receipts,
-            has_grown: self.height > base.height,
-            pruned: standing.map_or(0, |standing| standing.pruned.receipts),
+            base: self.restored.receipts,
+            has_grown: self.height > self.restored.height,
+            pruned: self.pruned.receipts,
         };
 
         match receipt_tiles::compare(&*self.tables, &span, &mut self.found) {
@@ -713,7 +720,7 @@ impl Compare {
                 "table {META}, log files: the stored list of needed files differs from the one \
                  that the replay produces"
             );
-            findings.add(FOLDER, Place::Height(self.height), what);
+            self.fault(findings, what);
         }
 
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();
@@ -738,7 +745,7 @@ impl Compare {
                 "table {META}, open batches: the database and the log replay disagree about \
                  batch {digest}"
             );
-            findings.add(FOLDER, Place::Height(self.height), what);
+            self.fault(findings, what);
         }
     }
 
@@ -758,11 +765,5 @@ impl Compare {
         let files = used.map(|(file, _)| *file);
         let open = standing.open.iter().map(|(_, (file, _))| *file);
         files.chain(open).fold(standing.settled, u64::min)
-    }
-
-    /// Returns the height up to which rows were pruned or never existed.
-    fn floor(&self) -> Height {
-        let standing = self.standing.as_ref();
-        standing.map_or(Height(0), |standing| standing.pruned.height)
     }
 }

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 
 use consortium_datadir::forgettable;
 use consortium_datadir::member_dir::folder_access::FOLDERS;
-use consortium_storage::{PAGE_FILE, Store, StoreError, StoreId, TEMPORARY_PAGE_FILE};
+use consortium_storage::{
+    PAGE_FILE, Store, StoreError, StoreId, TEMPORARY_PAGE_FILE, unless_absent,
+};
 
 use super::findings::{Findings, Place};
 use super::{VerifyError, keys};
@@ -68,17 +70,13 @@ impl Folder<'_> {
 
     fn names(&self, folder: &str, findings: &mut Findings) -> Result<(), VerifyError> {
         let path = self.data.join(folder);
-        let entries = match fs::read_dir(&path) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(source) => return Err(VerifyError::Io { path, source }),
+        let failed = |source| VerifyError::Io {
+            path: path.clone(),
+            source,
         };
+        let entries = unless_absent(fs::read_dir(&path)).map_err(failed)?;
 
-        for entry in entries {
-            let failed = |source| VerifyError::Io {
-                path: path.clone(),
-                source,
-            };
+        for entry in entries.into_iter().flatten() {
             let entry = entry.map_err(failed)?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let kind = match fs::metadata(entry.path()) {
@@ -258,20 +256,4 @@ pub(super) fn bytes_in(dir: &Path) -> u64 {
         .flat_map(|entry| entry.metadata())
         .map(|metadata| metadata.len())
         .sum()
-}
-
-/// Copies a database without its page file, which can be read in place, and without the seal that
-/// lists that file.
-pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy(&entry.path(), &target)?;
-        } else if entry.file_name() != PAGE_FILE && entry.file_name() != "SEAL" {
-            fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
 }

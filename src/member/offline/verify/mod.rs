@@ -63,6 +63,7 @@ use self::files::{Folder, Scratch};
 use self::findings::{Findings, Place};
 pub use self::group::GroupSeen;
 pub use self::read::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
+pub(crate) use self::read::{invalid, unfetched};
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
 
 use self::context::Context;

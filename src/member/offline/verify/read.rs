@@ -58,13 +58,13 @@ pub enum ReadArchiveError {
 
 type Result<T> = std::result::Result<T, ReadArchiveError>;
 
-pub(super) fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
+pub(crate) fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
     let object = object.to_owned();
     let what = what.to_string();
     ReadArchiveError::Invalid { object, what }
 }
 
-fn unfetched(object: &str, error: ObjectsError) -> ReadArchiveError {
+pub(crate) fn unfetched(object: &str, error: ObjectsError) -> ReadArchiveError {
     if matches!(
         error,
         ObjectsError::Missing { .. } | ObjectsError::TooLong { .. }

@@ -10,6 +10,8 @@ use consortium_blocks::Step;
 use consortium_blocks::body::Reconfiguration;
 use consortium_committee::{Ballot, Height, Opening, View, ViewId};
 use consortium_crypto::{Check, PublicKey};
+use consortium_datadir::Tip;
+use consortium_replica::Block;
 
 use super::context::Context;
 
@@ -81,6 +83,26 @@ impl Views {
         self.made
             .last()
             .expect("the list of views must always contain view 0")
+    }
+
+    /// Checks that `block` follows `tip`, belongs to the present view, and has a valid body.
+    pub(super) fn check_next(&self, tip: &Tip, block: &Block) -> Result<(), String> {
+        let Block { header, body } = block;
+        let linked = header.follows(&tip.header, &tip.digest);
+        linked.map_err(|error| error.to_string())?;
+
+        let got = header.view;
+        let present = self.present().id();
+        if got != present {
+            return Err(format!(
+                "it belongs to view {got}, but the previous blocks lead to view {present}"
+            ));
+        }
+
+        if header.body != body.root() {
+            return Err("its body does not match its header".into());
+        }
+        body.check().map_err(|error| format!("its body: {error}"))
     }
 
     /// Adds the view that a reconfiguration block defines, and returns the signatures in the

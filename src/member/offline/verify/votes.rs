@@ -93,10 +93,7 @@ impl Votes {
                 Ok(Vec::new())
             }
         };
-        match checks {
-            Ok(checks) => Ok((at, checks)),
-            Err(what) => Err((at, what)),
-        }
+        Ok((at, checks.map_err(|what| (at, what))?))
     }
 
     fn check_no_conflict(

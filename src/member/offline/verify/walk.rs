@@ -382,13 +382,8 @@ impl<'a> Walk<'a> {
 
     /// Checks that the block follows the previous one. The error gives the faulty height.
     fn check_parent(&mut self, block: &Block, digest: Digest) -> Result<(), (Height, String)> {
-        let Tip {
-            header: tip,
-            digest: tip_digest,
-        } = &self.last;
-        let Block { header, body } = block;
-        let height = header.height;
-        let want = tip.height.next();
+        let height = block.header.height;
+        let want = self.last.header.height.next();
 
         self.votes
             .block(block, digest)
@@ -398,26 +393,8 @@ impl<'a> Walk<'a> {
             return Err((want, what));
         }
 
-        let wrong = |what: String| Err((height, what));
-        if let Err(error) = header.follows(tip, tip_digest) {
-            return wrong(error.to_string());
-        }
-
-        let present = self.views.present().id();
-        if header.view != present {
-            let got = header.view;
-            return wrong(format!(
-                "it belongs to view {got}, but the previous blocks lead to view {present}"
-            ));
-        }
-
-        if header.body != body.root() {
-            return wrong("its body does not match its header".into());
-        }
-        match body.check() {
-            Ok(()) => Ok(()),
-            Err(error) => wrong(format!("its body: {error}")),
-        }
+        let checked = self.views.check_next(&self.last, block);
+        checked.map_err(|what| (height, what))
     }
 
     /// Records the view that the block starts, if it is a reconfiguration block.

@@ -6,7 +6,6 @@ use std::time::SystemTime;
 
 use consortium_blocks::BlockRef;
 use consortium_crypto::Digest;
-use consortium_datadir::Config;
 use consortium_datadir::testing::{World, block_at};
 use consortium_replica::Record;
 use consortium_storage::{Access, Objects};
@@ -15,7 +14,8 @@ use consortium_timestamps::testing::{Authority as Server, Profile, roots_of};
 use super::statement::{Renewal, Span, StampId, Statement};
 use super::stored::{Stamp, Stamps};
 use super::*;
-use crate::archive::{Archiver, Cut, Kind, name};
+use crate::archive::tests::open;
+use crate::archive::{Archiver, Kind, name};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
@@ -70,13 +70,7 @@ impl Ledger {
     }
 
     fn archive(&self, dir: &Path) -> Archiver {
-        let cut = Cut {
-            blocks: 7,
-            bytes: u64::MAX,
-        };
-        let config = Config::load(dir).unwrap();
-        let opened = Archiver::with(dir, &config, &self.world.genesis, self.objects(), cut);
-        let mut archiver = opened.unwrap();
+        let mut archiver = open(dir, self.objects());
         archiver.round(&mut |_, _| {}).unwrap();
         archiver
     }

@@ -2,14 +2,15 @@
 
 use consortium_blocks::{Body, Step, ViewChain};
 use consortium_crypto::Verifier;
+use consortium_datadir::keys;
 use consortium_datadir::testing::{World, key};
-use consortium_datadir::{Config, keys};
 use consortium_replica::Record;
 use consortium_storage::Objects;
 
 use super::*;
-use crate::archive::{Cut, Kind, Listing, Proof, name};
-use crate::{Archiver, ReadArchiveError};
+use crate::ReadArchiveError;
+use crate::archive::tests::archive;
+use crate::archive::{Kind, Listing, Proof, name};
 
 const BLOCKS: u64 = 40;
 
@@ -28,15 +29,7 @@ impl Archived {
         world.write_log(&story);
 
         let mut stores = Objects::in_memory(2);
-        let dir = world.member();
-        let config = Config::load(&dir).expect("its settings");
-        let cut = Cut {
-            blocks: 7,
-            bytes: u64::MAX,
-        };
-        let archiver = Archiver::with(&dir, &config, &world.genesis, stores.remove(0), cut);
-        let round = archiver.expect("opened").round(&mut |_, _| {});
-        round.expect("archived");
+        archive(&world.member(), stores.remove(0)).expect("archived");
 
         let mut archived = Self {
             world,

@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::receipts::{Frontier, node_hash};
 use consortium_crypto::Digest;
+use consortium_datadir::store::pages::pages;
 use consortium_datadir::store::receipt_tiles::{
     PIN, TILE_HASHES, TILE_LEVELS, TILES, hashes, key, known, pin_key,
 };
-use consortium_storage::{Direction, Range, Row, TableError, Tables};
+use consortium_storage::{Range, Row, TableError, Tables};
 
 use super::row_differences::Difference;
 
@@ -137,14 +138,8 @@ impl TileCheck<'_> {
         range: &Range,
         mut visit: impl FnMut(&mut Self, Row) -> Result<(), TableError>,
     ) -> Result<(), TableError> {
-        let mut range = range.clone();
-        while !range.is_empty() {
-            let rows = self
-                .tables
-                .scan(TILES, &range, Direction::Forward, ROWS_AT_ONCE)?;
-            let Some((last, _)) = rows.last() else { break };
-            range.from = [&last[..], &[0]].concat();
-            for row in rows {
+        for page in pages(self.tables, TILES, range.clone(), ROWS_AT_ONCE) {
+            for row in page? {
                 visit(self, row)?;
             }
         }

@@ -3,19 +3,13 @@
 use bytes::Bytes;
 use consortium_blocks::proof::Proof as ProofFile;
 use consortium_crypto::Verifier;
-use consortium_datadir::Config;
 use consortium_storage::Objects;
 
 use super::*;
-use crate::archive::tests::up_to;
+use crate::archive::tests::{SHORT, archive, up_to};
 use crate::archive::{Cut, Extent, Kind, name, tail};
 use crate::verify::archive::look;
 use crate::{ArchiveReader, Archiver, ReadArchiveError, VerifyArchive};
-
-const SHORT: Cut = Cut {
-    blocks: 7,
-    bytes: u64::MAX,
-};
 
 fn verify_objects(objects: &Objects, genesis: Genesis, cut: Cut) -> Result<Verdict, VerifyError> {
     let options = VerifyArchive {
@@ -38,11 +32,7 @@ impl Archived {
         let world = World::rotating();
         world.write_log(&world.story(BLOCKS));
         let mut stores = Objects::in_memory(2);
-        let (dir, objects) = (world.member(), stores.pop().expect("a store"));
-        let config = Config::load(&dir).expect("its settings");
-        let opened = Archiver::with(&dir, &config, &world.genesis, objects, SHORT);
-        let round = opened.expect("opened").round(&mut |_, _| {});
-        let round = round.expect("archived");
+        let round = archive(&world.member(), stores.remove(0)).expect("archived");
         assert!(round.tail.is_some(), "{round:?}");
         let store = stores.pop().expect("a store");
         Self { world, store }

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use consortium_datadir::store::table_writer::{Files, Pruning, STANDING, Standing, TableWriter};
-use consortium_storage::{TableError, Tables, Tapped};
+use consortium_storage::{TableError, Tables, Tapped, copy_tables};
 
 use super::*;
-use crate::verify::files::copy;
 
 const FLOOR: u64 = 24;
 
@@ -62,7 +61,7 @@ fn what_pruning_leaves_is_no_fault_wherever_a_kill_cut_it_off() {
     let receipts = block_mut(&mut story, place).header.receipts.size;
     let tables = world.data().join("tables");
     let whole = world.folder.path().join("whole");
-    copy(&tables, &whole).expect("copied");
+    copy_tables(&tables, &whole).expect("copied");
     let mut kills = 0;
     loop {
         let is_done = prune(&world, kills, receipts);
@@ -71,7 +70,7 @@ fn what_pruning_leaves_is_no_fault_wherever_a_kill_cut_it_off() {
             break;
         }
         fs::remove_dir_all(&tables).expect("ours");
-        copy(&whole, &tables).expect("copied");
+        copy_tables(&whole, &tables).expect("copied");
         kills += 1;
     }
     assert!(kills >= 3, "the floor, batches, the rest");

@@ -1,6 +1,5 @@
 //! Counts the requests for which the readers of an archive wait one after another.
 
-use consortium_datadir::Config;
 use consortium_storage::{Access, Objects};
 
 use super::*;
@@ -15,9 +14,7 @@ fn open(world: &World) -> Objects {
 }
 
 fn archive(world: &World, cut: Cut) -> Height {
-    let dir = world.member();
-    let config = Config::load(&dir).unwrap();
-    let mut archiver = Archiver::with(&dir, &config, &world.genesis, open(world), cut).unwrap();
+    let mut archiver = Archiver::with(&world.member(), open(world), cut).unwrap();
     archiver.round(&mut |_, _| {}).unwrap().height
 }
 
