@@ -4,10 +4,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use consortium_blocks::{Founder, GENESIS_VERSION, Genesis, Parameters};
 use consortium_datadir::config::{CONFIG_FILE, Config};
+use consortium_datadir::init::now_us;
 use consortium_datadir::keys::{self, KeyError};
 use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_util::fs::create_file;
@@ -127,13 +127,10 @@ pub fn new_genesis(
     name: &str,
     parameters: Parameters,
 ) -> Result<Genesis, InvalidGenesis> {
-    let founded = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
     let genesis = Genesis {
         version: GENESIS_VERSION,
         name: name.into(),
-        founded_us: u64::try_from(founded.as_micros()).unwrap_or_default(),
+        founded_us: now_us(),
         parameters,
         founders,
         successor_of: None,

@@ -14,9 +14,8 @@ use consortium_blocks::WriteLimit;
 use consortium_committee::{Height, Sizes};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::access::STATEMENTS_FILE;
-use consortium_datadir::member_dir::FileError;
+use consortium_datadir::member_dir::{FileError, write_file};
 use consortium_engine_client::{Api, AskError};
-use consortium_util::fs::replace_file;
 use tokio::time::{Instant, sleep};
 
 use crate::ledger::{Ledger, RequestError};
@@ -175,6 +174,14 @@ fn claims(client: &DirectoryClient, scopes: Option<&Scopes>, serial: u64) -> Cli
     ClientGrant::new(client.key, client.since, scope, serial)
 }
 
+/// Returns the clients of `company` that have scopes.
+async fn scoped_clients(ledger: &Ledger, company: &str) -> Result<Vec<DirectoryClient>, Error> {
+    let prefix = format!("{company}/");
+    let is_own =
+        |client: &DirectoryClient| client.name.starts_with(&prefix) && client.may.is_some();
+    Ok(confirmed(ledger, is_own).await?.clients)
+}
+
 /// Saves the current grants of the member with `identity` in the directory of its next identity,
 /// which signs again whatever it finds there. Its peers do not send it those of a replaced key.
 pub(crate) async fn hand_over(
@@ -187,19 +194,14 @@ pub(crate) async fn hand_over(
         return Ok(());
     };
 
-    let prefix = format!("{}/", own.member);
-    let is_own =
-        |client: &DirectoryClient| client.name.starts_with(&prefix) && client.may.is_some();
-    let clients = confirmed(ledger, is_own).await?.clients;
+    let clients = scoped_clients(ledger, &own.member).await?;
 
     let chain = ledger.chain().await?;
     let sign = |client: &DirectoryClient| {
         claims(client, client.may.as_ref(), client.serial).sign(identity, &chain)
     };
     let texts = serde_json::Value::from_iter(clients.iter().map(sign)).to_string();
-    let path = dir.join(STATEMENTS_FILE);
-    replace_file(&path, texts.as_bytes()).map_err(FileError::at(&path))?;
-    Ok(())
+    Ok(write_file(&dir.join(STATEMENTS_FILE), texts.as_bytes())?)
 }
 
 /// Signs the grants of the clients of `company` again with its new `identity`. A member does that
@@ -209,10 +211,7 @@ pub(crate) async fn sign_again(
     identity: &SecretKey,
     company: &str,
 ) -> Result<(), Error> {
-    let prefix = format!("{company}/");
-    let is_own =
-        |client: &DirectoryClient| client.name.starts_with(&prefix) && client.may.is_some();
-    for client in confirmed(ledger, is_own).await?.clients {
+    for client in scoped_clients(ledger, company).await? {
         grant(ledger, identity, client.key, client.may).await?;
     }
     Ok(())

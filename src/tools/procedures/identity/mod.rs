@@ -21,7 +21,6 @@ use consortium_datadir::config::{CONFIG_FILE, Config, ConfigError};
 use consortium_datadir::keys::{self, KeyError, succession};
 use consortium_datadir::member_dir::{self, DirError, FileError};
 use consortium_membership::register::{Deed, Operation};
-use consortium_util::fs::replace_file;
 
 use crate::handover::{Handover, Successor};
 use crate::ledger::{Ledger, QUICK, RequestError};
@@ -372,9 +371,9 @@ impl<'a, H: Handover> ReplaceIdentity<'a, H> {
     }
 
     fn save_name(&self, name: &str) -> Result<(), Error<H::Error>> {
-        let path = self.dir.join(CONFIG_FILE);
         let text = Config::text_with(self.dir, &[("name", name)])?;
-        Ok(replace_file(&path, text.as_bytes()).map_err(FileError::at(&path))?)
+        member_dir::write_file(&self.dir.join(CONFIG_FILE), text.as_bytes())?;
+        Ok(())
     }
 
     /// Puts the new key on the ledger, and returns the height of that transaction.

@@ -189,24 +189,18 @@ impl Ledger {
         }
 
         let answers = self.every(async |api, _| api.status(QUICK).await).await;
-        let mut chain = None;
-        let mut errors = Vec::new();
-        for (api, asked) in self.apis.iter().zip(answers) {
-            match (asked, chain) {
-                (Ok(status), None) => chain = Some(status.member.chain),
-                (Ok(status), Some(chain)) if status.member.chain != chain => {
-                    let address = api.base().to_owned();
-                    return Err(RequestError::MixedLedgers { address });
-                }
-                (Ok(_), Some(_)) => {}
-                (Err(error), _) => errors.push(error),
+        let mut first = None;
+        for (api, answer) in self.apis.iter().zip(&answers) {
+            if let Ok(status) = answer
+                && *first.get_or_insert(status.member.chain) != status.member.chain
+            {
+                let address = api.base().to_owned();
+                return Err(RequestError::MixedLedgers { address });
             }
         }
 
-        match chain {
-            Some(chain) => Ok(TrustRoot::unchecked(chain, self.apis.len()).with_short_proofs()),
-            None => Err(self.unserved(AskError::of_all(errors))),
-        }
+        let chain = self.responses(answers)?[0].member.chain;
+        Ok(TrustRoot::unchecked(chain, self.apis.len()).with_short_proofs())
     }
 
     pub async fn chain(&self) -> Result<Digest, RequestError> {

@@ -1,13 +1,13 @@
 //! The plan of a replacement, and its file in the keystore.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use consortium_api::Scopes;
 use consortium_crypto::{Digest, PublicKey, sha256};
-use consortium_datadir::member_dir::FileError;
+use consortium_datadir::member_dir::{FileError, write_file};
 use consortium_engine_client::{ClientError, Keystore};
-use consortium_util::fs::replace_file;
+use consortium_storage::unless_absent;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,15 +31,13 @@ impl Plan {
     }
 
     pub(super) fn load(path: &Path) -> Result<Option<Self>, FileError> {
-        match fs::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(FileError::at(path)),
-        }
+        let plan = fs::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        unless_absent(plan).map_err(FileError::at(path))
     }
 
     pub(super) fn save(&self, path: &Path) -> Result<(), FileError> {
         let text = serde_json::json!(self).to_string();
-        replace_file(path, text.as_bytes()).map_err(FileError::at(path))
+        write_file(path, text.as_bytes())
     }
 
     /// Returns whether the plan still fits the client's `current` key and the key that is `given`.

@@ -158,8 +158,7 @@ fn inherit_settings(
     settings.data = defaults.data;
     settings.genesis = defaults.genesis;
 
-    let path = dir.join(CONFIG_FILE);
-    replace_file(&path, settings.to_toml().as_bytes()).map_err(FileError::at(&path))?;
+    member_dir::write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     Ok(())
 }
 

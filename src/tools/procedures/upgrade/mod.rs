@@ -66,12 +66,6 @@ pub async fn require_format(ledger: &Ledger, needed: u8) -> Result<LedgerRules, 
     Ok(rules)
 }
 
-/// Returns whether the ledger has a format on which this program writes.
-pub async fn is_writable(ledger: &Ledger) -> Result<bool, RequestError> {
-    let feature = Feature::Editions;
-    Ok(rules_as_to(ledger, feature).await?.has(feature))
-}
-
 /// Returns rules that have `feature` exactly if the ledger has it now. They are those of the
 /// genesis file if that suffices, which needs no request.
 pub async fn rules_as_to(ledger: &Ledger, feature: Feature) -> Result<LedgerRules, RequestError> {
@@ -87,12 +81,13 @@ pub async fn rules_as_to(ledger: &Ledger, feature: Feature) -> Result<LedgerRule
     Ok(status.rules)
 }
 
-/// Fails with [`NeedsUpgrade`] unless the ledger [`is_writable`].
+/// Fails with [`NeedsUpgrade`] unless the ledger has a format on which this program writes.
 pub async fn require_writable<E>(ledger: &Ledger) -> Result<(), E>
 where
     E: From<RequestError> + From<NeedsUpgrade>,
 {
-    if !is_writable(ledger).await? {
+    let feature = Feature::Editions;
+    if !rules_as_to(ledger, feature).await?.has(feature) {
         return Err(NeedsUpgrade.into());
     }
     Ok(())
