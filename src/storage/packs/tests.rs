@@ -26,6 +26,16 @@ fn segments(count: u64, bytes: usize) -> Vec<(Digest, Vec<u8>)> {
     (0..count).map(|number| segment(number, bytes)).collect()
 }
 
+#[track_caller]
+fn open(disk: &SimulatedDisk) -> Packs<SimulatedDisk> {
+    Packs::open_on(disk.clone()).expect("it opens")
+}
+
+#[track_caller]
+fn open_in(dir: &Path) -> Packs {
+    Packs::open(dir, &|| true).expect("it opens")
+}
+
 /// Appends `segments` and syncs them.
 fn store(packs: &Packs<impl Medium>, segments: &[(Digest, Vec<u8>)]) {
     for (digest, bytes) in segments {
@@ -49,7 +59,7 @@ fn what_was_synced_is_there_after_any_power_loss() {
     for seed in 0..40 {
         for how in [Crash::Lose, Crash::Keep, Crash::Prefix, Crash::Subset] {
             let disk = SimulatedDisk::default();
-            let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
+            let packs = open(&disk);
             let all = segments(20, 50 + 7 * seed);
             for (index, (digest, bytes)) in all.iter().enumerate() {
                 assert!(packs.append(digest, bytes).expect("it is written"));
@@ -60,7 +70,7 @@ fn what_was_synced_is_there_after_any_power_loss() {
             }
             drop(packs);
             disk.crash(how, &mut ChaCha12Rng::seed_from_u64(seed as u64));
-            let packs = Packs::open_on(disk).expect("a torn pack opens");
+            let packs = open(&disk);
             assert_holds(&packs, &all[..10]);
             for (digest, bytes) in &all[10..] {
                 match packs.read(digest) {
@@ -80,18 +90,18 @@ fn what_was_synced_is_there_after_any_power_loss() {
 #[test]
 fn what_one_process_left_unsynced_is_durable_behind_the_sync_of_the_next() {
     let disk = SimulatedDisk::default();
-    let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
+    let packs = open(&disk);
     let (first, bytes) = segment(1, 100);
     packs.append(&first, &bytes).expect("it is written");
     drop(packs); // The process ends: the system has it, and the disk perhaps not.
-    let packs = Packs::open_on(disk.clone()).expect("it opens");
+    let packs = open(&disk);
     assert!(packs.has(&first));
     let (second, other) = segment(2, 100);
     packs.append(&second, &other).expect("it is written");
     packs.sync().expect("the disk works");
     drop(packs);
     disk.crash(Crash::Lose, &mut ChaCha12Rng::seed_from_u64(1));
-    let packs = Packs::open_on(disk).expect("it opens");
+    let packs = open(&disk);
     assert_holds(&packs, &[(first, bytes), (second, other)]);
 }
 
@@ -100,7 +110,7 @@ fn what_was_synced_aside_is_durable_and_two_packs_that_were_not_are_looked_at() 
     const MIB: usize = 1 << 20;
     for (seed, how) in (0..).zip([Crash::Prefix, Crash::Subset]) {
         let disk = SimulatedDisk::default();
-        let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
+        let packs = open(&disk);
         let all = segments(70, MIB);
         for (index, (digest, bytes)) in all.iter().enumerate() {
             assert!(packs.append(digest, bytes).expect("it is written"));
@@ -110,7 +120,7 @@ fn what_was_synced_aside_is_durable_and_two_packs_that_were_not_are_looked_at() 
         }
         drop(packs);
         disk.crash(how, &mut ChaCha12Rng::seed_from_u64(seed));
-        let packs = Packs::open_on(disk.clone()).expect("torn packs open");
+        let packs = open(&disk);
         for (index, (digest, bytes)) in all.iter().enumerate() {
             match packs.read(digest).expect("what is listed is whole") {
                 Some(read) => assert_eq!(read, bytes[..]),
@@ -124,7 +134,7 @@ fn what_was_synced_aside_is_durable_and_two_packs_that_were_not_are_looked_at() 
         packs.sync_aside().expect("the disk works");
         drop(packs);
         disk.crash(Crash::Lose, &mut ChaCha12Rng::seed_from_u64(seed));
-        let packs = Packs::open_on(disk).expect("it opens");
+        let packs = open(&disk);
         assert_eq!(packs.digests().len(), all.len(), "{} were kept", kept.len());
     }
 }
@@ -132,7 +142,7 @@ fn what_was_synced_aside_is_durable_and_two_packs_that_were_not_are_looked_at() 
 #[test]
 fn a_sync_aside_that_fails_is_told_and_leaves_all_to_the_next() {
     let disk = SimulatedDisk::default();
-    let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
+    let packs = open(&disk);
     let (digest, bytes) = segment(1, 100);
     packs.append(&digest, &bytes).expect("it is written");
     fail_syncs_after(&disk, 0);
@@ -156,7 +166,7 @@ fn a_sync_aside_that_fails_is_told_and_leaves_all_to_the_next() {
 #[test]
 fn appending_resumes_after_the_disk_was_too_full_for_a_new_pack() {
     let disk = SimulatedDisk::default();
-    let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
+    let packs = open(&disk);
     let all = segments(1, 100);
     disk.set_faults(Faults {
         bytes_max: Some(0),
@@ -177,7 +187,7 @@ fn appending_resumes_after_the_disk_was_too_full_for_a_new_pack() {
 #[test]
 fn what_nobody_refers_to_makes_room() {
     let dir = tempfile::tempdir().expect("a folder");
-    let packs = Packs::open(dir.path(), &|| true).expect("an empty folder opens");
+    let packs = open_in(dir.path());
     let all = segments(200, 1 << 20);
     store(&packs, &all);
     let size = || -> u64 {
@@ -191,7 +201,7 @@ fn what_nobody_refers_to_makes_room() {
     let freed = packs.retain(&live).expect("the disk works");
     assert!(freed > 170 << 20, "{freed} bytes");
     assert_eq!(size(), packs.bytes());
-    let again = Packs::open(dir.path(), &|| true).expect("it opens again");
+    let again = open_in(dir.path());
     assert_eq!(again.digests(), live);
     assert_holds(&again, all.iter().step_by(10));
     assert!(again.problems().is_empty());
@@ -201,7 +211,7 @@ fn what_nobody_refers_to_makes_room() {
 #[test]
 fn every_flipped_bit_is_found() {
     let dir = tempfile::tempdir().expect("a folder");
-    let packs = Packs::open(dir.path(), &|| true).expect("an empty folder opens");
+    let packs = open_in(dir.path());
     let all = segments(3, 40);
     store(&packs, &all);
     let path = dir.path().join(pack_name(1));
@@ -224,14 +234,14 @@ fn every_flipped_bit_is_found() {
 #[test]
 fn what_is_damaged_is_forgotten_and_stored_anew() {
     let dir = tempfile::tempdir().expect("a folder");
-    let packs = Packs::open(dir.path(), &|| true).expect("an empty folder opens");
+    let packs = open_in(dir.path());
     let all = segments(3, 4096);
     store(&packs, &all);
     drop(packs);
     // Later packs, so that the damaged one is not taken for an unfinished write.
     let (later, _) = segment(9, 10);
     for number in [8, 9] {
-        let packs = Packs::open(dir.path(), &|| true).expect("it opens");
+        let packs = open_in(dir.path());
         store(&packs, &[segment(number, 10)]);
     }
     let path = dir.path().join("00000001.pack");
@@ -239,14 +249,14 @@ fn what_is_damaged_is_forgotten_and_stored_anew() {
     let place = file.len() - 5;
     file[place] ^= 1;
     fs::write(&path, file).expect("written");
-    let packs = Packs::open(dir.path(), &|| true).expect("it opens");
+    let packs = open_in(dir.path());
     let (damaged, bytes) = &all[2];
     assert!(packs.has(damaged) && packs.read(damaged).is_err());
     assert_eq!(packs.forget_damaged(&|| true).expect("readable"), 1);
     assert!(!packs.has(damaged) && packs.has(&all[0].0) && packs.has(&later));
     assert!(packs.append(damaged, bytes).expect("it is written"));
     packs.sync().expect("the disk works");
-    for packs in [packs, Packs::open(dir.path(), &|| true).expect("it opens")] {
+    for packs in [packs, open_in(dir.path())] {
         assert_holds(&packs, [&all[2]]);
         assert_eq!(packs.forget_damaged(&|| true).expect("readable"), 0);
     }
@@ -257,7 +267,7 @@ fn an_opening_that_is_ended_forgets_nothing_and_the_next_one_has_every_segment()
     let disk = SimulatedDisk::default();
     let all = segments(24, 100);
     for some in all.chunks(8) {
-        let packs = Packs::open_on(disk.clone()).expect("it opens");
+        let packs = open(&disk);
         store(&packs, some);
     }
     let asked = Cell::new(0);
@@ -278,7 +288,7 @@ fn an_opening_that_is_ended_forgets_nothing_and_the_next_one_has_every_segment()
         assert!(matches!(ended, Err(PackError::Ended)), "at {most}");
         assert_eq!(asked.get(), most + 1);
     }
-    for packs in [packs, Packs::open_on(disk).expect("it opens")] {
+    for packs in [packs, open(&disk)] {
         assert_eq!(packs.forget_damaged(&until(24)).expect("readable"), 0);
         assert!(all.iter().all(|(digest, _)| packs.has(digest)));
     }
@@ -290,7 +300,7 @@ fn worn_out() -> (SimulatedDisk, Vec<(Digest, Vec<u8>)>) {
     let disk = SimulatedDisk::default();
     let all = segments(10, 4096);
     for some in [&all[..8], &all[8..9], &all[9..]] {
-        let packs = Packs::open_on(disk.clone()).expect("it opens");
+        let packs = open(&disk);
         store(&packs, some);
     }
     let third = HEAD_BYTES + 2 * record_bytes(4096);
@@ -319,7 +329,7 @@ fn a_segment_that_the_disk_cannot_read_is_stored_anew_and_its_pack_given_up() {
     ];
     for (when, forget) in ways {
         let (disk, all) = worn_out();
-        let packs = Packs::open_on(disk.clone()).expect("it opens");
+        let packs = open(&disk);
         let (digest, bytes) = &all[2];
         let told = packs.read(digest);
         assert!(matches!(told, Err(PackError::Io { .. })), "{told:?}");
@@ -328,7 +338,7 @@ fn a_segment_that_the_disk_cannot_read_is_stored_anew_and_its_pack_given_up() {
         assert!(!packs.has(digest) && packs.has(&all[0].0), "{when}");
         assert!(packs.append(digest, bytes).expect("it is written"));
         packs.sync().expect("the disk works");
-        for packs in [packs, Packs::open_on(disk).expect("it opens")] {
+        for packs in [packs, open(&disk)] {
             let read = packs.read(digest).expect("it is whole");
             assert_eq!(read.as_deref(), Some(&bytes[..]), "{when}");
         }
@@ -340,7 +350,7 @@ fn packs_open_where_the_disk_cannot_read_the_head_of_a_record_or_of_a_pack() {
     for (place, kept) in [(HEAD_BYTES + 3 * record_bytes(4096), 3), (0, 0)] {
         let (disk, all) = worn_out();
         disk.wear_out(&pack_name(1), place);
-        let packs = Packs::open_on(disk.clone()).expect("one sector stops nothing");
+        let packs = open(&disk);
         let here = all.iter().map(|(digest, _)| packs.has(digest));
         let expected = (0..all.len()).map(|number| number < kept || number >= 8);
         assert!(here.eq(expected), "{:?}", packs.digests());

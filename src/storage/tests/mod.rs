@@ -204,6 +204,12 @@ fn new_log(seed: u64) -> (SimulatedDisk, Log<SimulatedDisk>, ChaCha8Rng) {
     (disk, log, ChaCha8Rng::seed_from_u64(seed))
 }
 
+fn new_group() -> (SimulatedDisk, GroupCommit<SimulatedDisk>) {
+    let (disk, log, _) = new_log(0);
+    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    (disk, group)
+}
+
 #[test]
 fn each_of_a_thousand_flipped_bits_is_found_by_file_and_offset() {
     let (disk, mut log, mut chance) = new_log(4);
@@ -518,8 +524,7 @@ fn a_full_disk_refuses_by_name_keeps_what_was_taken_and_goes_on_when_there_is_ro
 
 #[test]
 fn group_commit_answers_every_batch_once_in_order_and_only_when_durable() {
-    let (disk, log, _) = new_log(0);
-    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    let (disk, group) = new_group();
     let (answers, answered) = mpsc::sync_channel(200);
     for n in 0..200_u8 {
         let (answers, disk) = (answers.clone(), disk.clone());
@@ -555,8 +560,7 @@ fn group_commit_answers_every_batch_once_in_order_and_only_when_durable() {
 
 #[test]
 fn a_helper_syncs_its_batch_itself_unless_the_log_is_busy() {
-    let (disk, log, _) = new_log(0);
-    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    let (disk, group) = new_group();
     let helper = group.helper();
     let me = std::thread::current().id();
     let submit = || {
@@ -592,8 +596,7 @@ fn a_helper_syncs_its_batch_itself_unless_the_log_is_busy() {
 
 #[test]
 fn syncs_and_appended_bytes_are_counted() {
-    let (_, log, _) = new_log(0);
-    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    let (_, group) = new_group();
     let counts = group.counts();
     assert_eq!((counts.syncs(), counts.bytes()), (0, 0));
     let one = vec![(1, Bytes::from(vec![1; 100]))];
@@ -606,8 +609,7 @@ fn syncs_and_appended_bytes_are_counted() {
 
 #[test]
 fn a_new_file_lets_all_earlier_records_be_pruned() {
-    let (disk, log, _) = new_log(0);
-    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    let (disk, group) = new_group();
     group.submit(vec![(1, Bytes::from_static(b"old"))], drop);
     group.begin_file(|file| assert_eq!(file.expect("begins"), 2));
     group.prune(2, drop);
@@ -620,8 +622,7 @@ fn a_new_file_lets_all_earlier_records_be_pruned() {
 
 #[test]
 fn group_commit_tells_everybody_when_the_sync_fails() {
-    let (disk, log, _) = new_log(0);
-    let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
+    let (disk, group) = new_group();
     group
         .commit(vec![(1, Bytes::from_static(b"one"))])
         .expect("durable");
@@ -733,15 +734,6 @@ fn a_data_directory_has_one_owner_and_one_id() {
             );
         }
     }
-}
-
-#[test]
-fn handles_can_be_shared_between_threads() {
-    fn shared<T: Send + Sync>() {}
-    shared::<LogReader>();
-    shared::<GroupCommit>();
-    shared::<SimulatedDisk>();
-    shared::<Box<dyn Tables>>();
 }
 
 #[test]

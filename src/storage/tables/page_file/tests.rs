@@ -10,6 +10,10 @@ fn size(pages: &PageFile) -> u64 {
     pages.0.file.metadata().expect("the file exists").len()
 }
 
+fn open(dir: &Path) -> PageFile {
+    PageFile::open(dir).expect("it opens")
+}
+
 fn write(pages: &PageFile, page: &[u8]) -> PageSlot {
     pages.write(&[page]).expect("written").remove(0)
 }
@@ -36,7 +40,7 @@ fn claimed_pages_survive_restarts_and_the_file_stays_near_their_size() {
     let dir = dir.expect("a directory");
     let (mut saved, mut blocks_max) = (Vec::<([u8; 16], Vec<u8>)>::new(), 0);
     for _ in 0..10 {
-        let pages = PageFile::open(dir.path()).expect("it opens");
+        let pages = open(dir.path());
         let claim = |(address, page)| (pages.claim(address), page);
         let mut live: Vec<_> = saved.drain(..).map(claim).collect();
         pages.reclaim(true).expect("the pages are intact");
@@ -58,7 +62,7 @@ fn claimed_pages_survive_restarts_and_the_file_stays_near_their_size() {
             saved.push((slot.address(), page));
         }
     }
-    let pages = PageFile::open(dir.path()).expect("it opens");
+    let pages = open(dir.path());
     pages.reclaim(true).expect("nothing is claimed");
     assert_eq!(size(&pages), 0);
 }
@@ -67,9 +71,9 @@ fn claimed_pages_survive_restarts_and_the_file_stays_near_their_size() {
 fn a_changed_a_missing_and_a_doubly_claimed_page_mark_the_tables_as_damaged() {
     for said in ["checksum", "ends before", "overlap"] {
         let dir = tempfile::tempdir().expect("a directory");
-        let pages = PageFile::open(dir.path()).expect("it opens");
+        let pages = open(dir.path());
         let address = write(&pages, &[7; 5000]).address();
-        let pages = PageFile::open(dir.path()).expect("it opens");
+        let pages = open(dir.path());
         let mut slots = vec![pages.claim(address)];
         match said {
             "checksum" => pages.0.file.write_all_at(&[8], 4500).expect("written"),
@@ -86,12 +90,12 @@ fn a_changed_a_missing_and_a_doubly_claimed_page_mark_the_tables_as_damaged() {
 #[test]
 fn returning_unused_space_keeps_the_pages_on_both_sides() {
     let dir = tempfile::tempdir().expect("a directory");
-    let pages = PageFile::open(dir.path()).expect("it opens");
+    let pages = open(dir.path());
     let unused = vec![2; (HOLE_BLOCKS_MIN * BLOCK_BYTES) as usize];
     let slots = pages
         .write(&[&[1; 4096], &unused, &[3; 4096]])
         .expect("written");
-    let pages = PageFile::open(dir.path()).expect("it opens");
+    let pages = open(dir.path());
     let [first, last] = [0, 2].map(|at| pages.claim(slots[at].address()));
     pages.reclaim(true).expect("the pages are intact");
     assert_eq!(first.read().expect("read"), [1; 4096][..]);
@@ -117,7 +121,7 @@ fn assert_is_not_damage(pages: &PageFile) {
 #[test]
 fn a_failed_write_keeps_the_earlier_pages_and_frees_its_space() {
     let dir = tempfile::tempdir().expect("a directory");
-    let address = write(&PageFile::open(dir.path()).expect("it opens"), b"kept").address();
+    let address = write(&open(dir.path()), b"kept").address();
     let read_only = File::open(dir.path().join(PAGE_FILE)).expect("it exists");
     let pages = rebuilt_once(dir.path(), read_only);
     let kept = pages.claim(address);
@@ -146,7 +150,7 @@ fn after_a_failed_sync_every_later_sync_fails_too() {
 #[test]
 fn no_more_than_the_limit_is_written_between_two_syncs_even_by_several_threads() {
     let dir = tempfile::tempdir().expect("a directory");
-    let pages = PageFile::open(dir.path()).expect("it opens");
+    let pages = open(dir.path());
     pages.limit_unsynced(64 << 10);
     std::thread::scope(|scope| {
         for (byte, bytes) in [(1, 100), (2, 9000)] {
@@ -167,12 +171,12 @@ fn no_more_than_the_limit_is_written_between_two_syncs_even_by_several_threads()
 #[test]
 fn old_space_is_not_reused_before_it_is_reclaimed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let pages = PageFile::open(dir.path()).expect("it opens");
+    let pages = open(dir.path());
     let address = write(&pages, &[1; 100]).address();
     pages.sync().expect("synced");
     drop(pages);
 
-    let pages = PageFile::open(dir.path()).expect("it opens");
+    let pages = open(dir.path());
     let new = write(&pages, &[2; 100]);
 
     assert_eq!(new.read().expect("read"), [2; 100][..]);
@@ -193,7 +197,7 @@ fn save(pages: &PageFile, removed: &[[u8; 16]], added: &[[u8; 16]], entries: &mu
 }
 
 fn reopen(dir: &Path, entries: &Entries) -> PageFile {
-    let pages = PageFile::open(dir).expect("it opens");
+    let pages = open(dir);
     for (key, value) in entries {
         if let Some(value) = value {
             pages.load_used_space(key, value).expect("it is intact");
@@ -237,7 +241,7 @@ fn saved_pages_stay_reserved_until_they_are_claimed_or_released() {
 fn a_page_that_disagrees_with_the_used_space_is_damage() {
     for case in ["early", "late", "twice", "added", "removed", "shortened"] {
         let dir = tempfile::tempdir().expect("a directory");
-        let pages = PageFile::open(dir.path()).expect("it opens");
+        let pages = open(dir.path());
         let slots = pages.write(&[b"lost", b"kept"]).expect("written");
         let [lost, kept] = [0, 1].map(|index| slots[index].address());
         let mut entries = Entries::new();

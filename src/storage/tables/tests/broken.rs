@@ -48,7 +48,7 @@ fn a_changed_byte_is_found_at_the_opening_or_does_no_harm() {
     for engine in lasting() {
         let folder = tempfile::tempdir().expect("a folder");
         let (ended, killed) = (folder.path().join("ended"), folder.path().join("killed"));
-        let tables = open_tables(&ended, engine, &options()).expect("opens");
+        let tables = open(&ended, engine);
         filled(&*tables, 9);
         copy(&ended, &killed);
         drop(tables);
@@ -121,7 +121,7 @@ impl Engine for Frail {
 fn an_engine_that_panics_gives_an_answer_and_its_tables_are_made_anew() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("tables");
-    drop(open_tables(&dir, "redb", &options()).expect("opens"));
+    drop(open(&dir, "redb"));
     fs::remove_file(dir.join("SEAL")).expect("it was closed");
     let tables = Checked::new(&dir, Box::new(Frail), options().tables);
     let mut batch = Batch::new();
@@ -154,7 +154,7 @@ fn an_engine_that_panics_gives_an_answer_and_its_tables_are_made_anew() {
 fn what_a_full_disk_spoils_is_not_counted_as_a_disk_that_fails() {
     let folder = tempfile::tempdir().expect("a folder");
     let dir = folder.path().join("tables");
-    drop(open_tables(&dir, "redb", &options()).expect("opens"));
+    drop(open(&dir, "redb"));
     assert_eq!(remove_tables(&dir).expect("they go"), 1);
     let tables = Checked::new(&dir, Box::new(Frail), options().tables);
     let told = tables.flush().expect_err("there is no room").to_string();
@@ -168,7 +168,7 @@ fn a_removal_that_was_cut_off_leaves_no_tables_that_an_engine_opens() {
     for engine in lasting() {
         let folder = tempfile::tempdir().expect("a folder");
         let dir = folder.path().join("tables");
-        drop(open_tables(&dir, engine, &options()).expect("opens"));
+        drop(open(&dir, engine));
         // Files go in any order: here those first by which an opening would know better.
         damage::note(&dir, "they were being removed").expect("noted");
         for name in ["ENGINE", "SEAL"] {

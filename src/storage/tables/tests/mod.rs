@@ -23,10 +23,15 @@ fn options() -> TableOptions {
     }
 }
 
+#[track_caller]
+fn open(dir: &Path, engine: &str) -> Box<dyn Tables> {
+    open_tables(dir, engine, &options()).expect("opens")
+}
+
 fn on_each_engine(test: impl Fn(&str, &Path, &dyn Tables)) {
     for engine in engines() {
         let folder = tempfile::tempdir().expect("a folder");
-        let tables = open_tables(folder.path(), engine, &options()).expect("opens");
+        let tables = open(folder.path(), engine);
         test(engine, folder.path(), &*tables);
     }
 }
@@ -158,7 +163,7 @@ fn each_lasting_engine_keeps_what_was_flushed_over_restarts_like_a_model() {
         let mut chance = ChaCha8Rng::seed_from_u64(1);
         let mut model = BTreeMap::new();
         for _ in 0..4 {
-            let tables = open_tables(folder.path(), engine, &options()).expect("opens");
+            let tables = open(folder.path(), engine);
             assert_eq!(
                 rows(&*tables, "state"),
                 model.clone().into_iter().collect::<Vec<_>>()
@@ -211,7 +216,7 @@ fn each_lasting_engine_survives_a_kill_with_whole_batches_and_all_that_was_flush
     for engine in lasting() {
         let folder = tempfile::tempdir().expect("a folder");
         let dir = folder.path().join("tables");
-        let tables = open_tables(&dir, engine, &options()).expect("opens");
+        let tables = open(&dir, engine);
         for round in 0..12_u8 {
             for half in 0..2 {
                 let mut batch = Batch::new();
@@ -228,7 +233,7 @@ fn each_lasting_engine_survives_a_kill_with_whole_batches_and_all_that_was_flush
             }
             let killed = folder.path().join(format!("killed-{round}"));
             copy(&dir, &killed);
-            let after = open_tables(&killed, engine, &options()).expect("opens after a kill");
+            let after = open(&killed, engine);
             after.check().expect("every value is whole");
             let keys = |table| -> Vec<Vec<u8>> {
                 rows(&*after, table)
@@ -248,7 +253,7 @@ fn each_lasting_engine_survives_a_kill_with_whole_batches_and_all_that_was_flush
 #[test]
 fn a_directory_of_another_engine_or_a_newer_version_is_refused_by_both_names() {
     let folder = tempfile::tempdir().expect("a folder");
-    drop(open_tables(folder.path(), "redb", &options()).expect("opens"));
+    drop(open(folder.path(), "redb"));
     let refusal = |engine| {
         open_tables(folder.path(), engine, &options())
             .err()
@@ -290,7 +295,7 @@ fn a_directory_of_another_engine_or_a_newer_version_is_refused_by_both_names() {
 #[test]
 fn a_table_keeps_its_rows_when_the_list_is_longer_or_in_another_order() {
     let folder = tempfile::tempdir().expect("a folder");
-    let tables = open_tables(folder.path(), "redb", &options()).expect("opens");
+    let tables = open(folder.path(), "redb");
     put(&*tables, "index", *b"key", *b"value");
     tables.flush().expect("flushes");
     drop(tables);
@@ -329,7 +334,7 @@ fn any_flipped_bit_of_closed_tables_is_found_and_named() {
         let folder = tempfile::tempdir().expect("a folder");
         let (dir, scratch) = (folder.path().join("tables"), folder.path().join("scratch"));
         let mut chance = ChaCha8Rng::seed_from_u64(2);
-        let tables = open_tables(&dir, engine, &options()).expect("opens");
+        let tables = open(&dir, engine);
         let mut batch = Batch::new();
         for key in 0..200_u8 {
             batch.put("state", [key], vec![key; 900]);
@@ -366,9 +371,9 @@ fn a_draft_of_a_seal_is_no_part_of_the_next_one() {
     for engine in lasting() {
         let folder = tempfile::tempdir().expect("a folder");
         let (dir, scratch) = (folder.path().join("tables"), folder.path().join("scratch"));
-        drop(open_tables(&dir, engine, &options()).expect("opens"));
+        drop(open(&dir, engine));
         fs::rename(dir.join("SEAL"), dir.join("SEAL.tmp")).expect("renames");
-        drop(open_tables(&dir, engine, &options()).expect("opens"));
+        drop(open(&dir, engine));
         assert_sealed(&dir, &scratch, engine);
     }
 }
@@ -378,7 +383,7 @@ fn tables_that_were_not_closed_are_checked_row_by_row_on_a_copy() {
     for engine in lasting() {
         let folder = tempfile::tempdir().expect("a folder");
         let (dir, scratch) = (folder.path().join("tables"), folder.path().join("scratch"));
-        let tables = open_tables(&dir, engine, &options()).expect("opens");
+        let tables = open(&dir, engine);
         put(&*tables, "state", *b"key", *b"value");
         tables.flush().expect("flushes");
         let killed = folder.path().join("killed");
@@ -621,7 +626,7 @@ fn flusher(act: &str, dir: &Path) -> Box<dyn FnMut(u32)> {
             log.sync().expect("syncs");
         });
     }
-    let tables = open_tables(dir, act, &options()).expect("opens");
+    let tables = open(dir, act);
     Box::new(move |key| {
         put(&*tables, "state", key.to_be_bytes(), [1; 100]);
         tables.flush().expect("flushes");
@@ -655,7 +660,7 @@ fn sled_without_its_guard_says_durable_too_early() {
 #[test]
 fn sled_keeps_long_values_in_short_pages_and_leaves_nothing_of_them_behind() {
     let folder = tempfile::tempdir().expect("a folder");
-    let tables = open_tables(folder.path(), "sled", &options()).expect("opens");
+    let tables = open(folder.path(), "sled");
     let value = |number: u64| vec![number as u8; 1 + (number as usize * 7_919) % 130_000];
     for number in 0..600_u64 {
         let mut batch = Batch::new();
@@ -695,7 +700,7 @@ fn sled_keeps_long_values_in_short_pages_and_leaves_nothing_of_them_behind() {
 #[test]
 fn a_long_value_is_read_whole_while_it_is_written_anew() {
     let folder = tempfile::tempdir().expect("a folder");
-    let tables = open_tables(folder.path(), "sled", &options()).expect("opens");
+    let tables = open(folder.path(), "sled");
     let write = |number: u8| {
         put(&*tables, "state", *b"key", vec![number; 50_000]);
     };

@@ -31,7 +31,7 @@ impl Bucket {
         if asked.method != "PUT" {
             return match found {
                 Some(bytes) => Reply::Says(200, marks(&bytes), bytes),
-                None => Reply::Says(404, String::new(), Vec::new()),
+                None => not_found(),
             };
         }
         let tag = found
@@ -93,8 +93,16 @@ fn says(status: u16, code: &str) -> Reply {
     Reply::Says(status, String::new(), body.into_bytes())
 }
 
-fn s3(server: &Server, more: &[(&str, &str)]) -> Result<Objects, ObjectsError> {
+fn not_found() -> Reply {
+    Reply::Says(404, String::new(), Vec::new())
+}
+
+fn s3_with(server: &Server, more: &[(&str, &str)]) -> Result<Objects, ObjectsError> {
     Objects::in_cloud("s3://kept/of", &s3_settings(server, more))
+}
+
+fn s3(server: &Server) -> Objects {
+    s3_with(server, &[]).expect("settings")
 }
 
 fn s3_settings(server: &Server, more: &[(&str, &str)]) -> Environment {
@@ -136,7 +144,7 @@ fn who_wrote_an_object_whose_answer_got_lost_is_settled_by_reading_it() {
             let is_lost = asked.method == "PUT" && puts.fetch_add(1, Ordering::Relaxed) % 2 == 0;
             if is_lost { lost() } else { reply }
         });
-        for client in [s3(&server, &[]).expect("settings"), azure(&server)] {
+        for client in [s3(&server), azure(&server)] {
             let (ours, theirs) = (Bytes::from("ours"), Bytes::from("theirs"));
             assert!(client.create("a", ours.clone()).expect("it answers"));
             assert!(!client.create("a", theirs.clone()).expect("it answers"));
@@ -158,7 +166,7 @@ fn what_is_there_was_written_though_no_answer_ever_comes() {
             (_, reply) => reply,
         },
     );
-    let client = s3(&server, &[]).expect("settings");
+    let client = s3(&server);
     assert!(client.create("a", "ours".into()).expect("there"));
     let other = client.create("a", "theirs".into());
     assert!(
@@ -199,7 +207,7 @@ fn what_is_written_to_s3_bears_a_checksum_that_is_signed() {
         None if asked.method == "PUT" => says(400, "InvalidRequest"),
         _ => bucket.reply(asked),
     });
-    let client = s3(&server, &[]).expect("settings");
+    let client = s3(&server);
     assert!(client.create("a", "hello".into()).expect("made"));
     client.get("a", 9).expect("there");
     let asked = &server.asked()[0];
@@ -209,7 +217,7 @@ fn what_is_written_to_s3_bears_a_checksum_that_is_signed() {
     for asked in server.asked() {
         assert_eq!(signature(&asked), asked.headers["authorization"]);
     }
-    let open = s3(&server, &[("AWS_SKIP_SIGNATURE", "true")]).expect("settings");
+    let open = s3_with(&server, &[("AWS_SKIP_SIGNATURE", "true")]).expect("settings");
     assert!(open.create("b", "hello".into()).expect("made"));
 }
 
@@ -223,7 +231,7 @@ fn a_conflict_that_is_no_other_writer_is_told() {
     ] {
         let server = Server::start(move |asked| match asked.method.as_str() {
             "PUT" => says(status, code),
-            _ => Reply::Says(404, String::new(), Vec::new()),
+            _ => not_found(),
         });
         let error = azure(&server).create("a", "ours".into());
         assert_told(error.expect_err(code), code, is_lasting, next);
@@ -276,7 +284,7 @@ fn what_nobody_can_mend_by_asking_again_is_asked_once() {
             let body = format!("<Error><Code>{code}</Code></Error>");
             Reply::Says(status, head.into(), body.into_bytes())
         });
-        let client = s3(&server, &[]).expect("settings");
+        let client = s3(&server);
         let error = client.list("chain").expect_err(code);
         let ObjectsError::Refused { next: ours, .. } = &error else {
             panic!("{error}");
@@ -301,7 +309,7 @@ fn a_bucket_of_another_region_is_found_where_the_store_says() {
                 Reply::Says(status, head.into(), body.into_bytes())
             }
         });
-        let client = s3(&server, &[]).expect("settings");
+        let client = s3(&server);
         assert!(client.create("a", "ours".into()).expect("made"));
         assert_eq!(client.get("a", 4).expect("there"), &b"ours"[..]);
         assert_eq!(server.asked().len(), 3, "it is told once");
@@ -310,7 +318,7 @@ fn a_bucket_of_another_region_is_found_where_the_store_says() {
         let head = "x-amz-bucket-region: eu-west-3\r\n";
         Reply::Says(301, head.into(), Vec::new())
     });
-    let error = s3(&server, &[]).expect("settings").list("chain");
+    let error = s3(&server).list("chain");
     let Err(ObjectsError::Refused { next, .. }) = error else {
         panic!("{error:?}");
     };
@@ -333,7 +341,7 @@ fn a_store_that_is_busy_is_asked_again() {
         3 => says(400, "RequestTimeout"),
         _ => bucket.reply(request),
     });
-    let client = s3(&server, &[]).expect("settings");
+    let client = s3(&server);
     assert!(client.create("a", "ours".into()).expect("made"));
     assert_eq!(server.asked().len(), 5);
 }
@@ -356,7 +364,7 @@ fn where_no_service_gives_credentials_the_settings_are_named() {
     let client = Objects::of(cloud, location);
 
     let off = [&none[..], &[("AWS_EC2_METADATA_DISABLED", "true")]].concat();
-    for error in [client.list("chain").err(), s3(&server, &off).err()] {
+    for error in [client.list("chain").err(), s3_with(&server, &off).err()] {
         let told = match error {
             Some(ObjectsError::Refused { what, next, .. }) => format!("{what}; {next}"),
             // A service that does not answer may do so later.
@@ -378,9 +386,9 @@ fn settings_that_rely_on_a_profile_are_refused() {
     let config = ("AWS_CONFIG_FILE", config.path().to_str().expect("text"));
 
     // Opening a store sends no request.
-    s3(&server, &[config]).expect("the environment has an endpoint");
+    s3_with(&server, &[config]).expect("the environment has an endpoint");
     for more in [("AWS_PROFILE", "archive"), ("AWS_ENDPOINT_URL", "")] {
-        let opened = s3(&server, &[config, more]);
+        let opened = s3_with(&server, &[config, more]);
         assert!(
             matches!(opened, Err(ObjectsError::Refused { .. })),
             "{more:?}"
@@ -429,7 +437,7 @@ fn a_certificate_that_does_not_hold_is_looked_at_once() {
         }
     });
     let server = Server::start(|_| Reply::Closes);
-    let client = s3(&server, &[("AWS_ENDPOINT_URL", &endpoint)]).expect("settings");
+    let client = s3_with(&server, &[("AWS_ENDPOINT_URL", &endpoint)]).expect("settings");
     let error = client.list("chain").expect_err("nobody trusts it");
     let ObjectsError::Refused { what, next, .. } = &error else {
         panic!("{error}");
@@ -445,7 +453,7 @@ fn an_object_that_no_archive_can_have_is_named() {
     let listed = "<ListBucketResult><Contents><Key>of/chain//x</Key><Size>1</Size>\
         <LastModified>2000-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
     let server = Server::start(|_| Reply::Says(200, String::new(), listed.into()));
-    let error = s3(&server, &[]).expect("settings").list("chain");
+    let error = s3(&server).list("chain");
     let error = error.expect_err("it has no name of ours");
     assert!(matches!(error, ObjectsError::Refused { .. }), "{error}");
     assert!(error.to_string().contains("of/chain//x"), "{error}");
@@ -490,7 +498,7 @@ fn an_erasure_notes_only_a_version_that_may_remain() {
             notes.reply(asked)
         });
 
-        let client = s3(&server, &[]).expect("settings");
+        let client = s3(&server);
         client.erase_and_note("value", "notes").expect("erased");
         let requests = server.asked();
         let notes = requests.iter().filter(|asked| asked.method == "PUT");
@@ -507,11 +515,11 @@ fn a_denied_deletion_names_the_erasure_and_the_permission() {
             <Message>Access Denied</Message></Error></DeleteResult>";
         match asked.method.as_str() {
             "POST" => Reply::Says(200, String::new(), body.into()),
-            _ => Reply::Says(404, String::new(), Vec::new()),
+            _ => not_found(),
         }
     });
 
-    let client = s3(&server, &[]).expect("settings");
+    let client = s3(&server);
     let error = client.erase("value").expect_err("denied");
     assert!(error.is_failed_erasure(), "{error}");
     let ObjectsError::Refused { next, .. } = &error else {
