@@ -182,10 +182,7 @@ pub fn is_host_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn parse(text: &str) -> Result<Config, ConfigError> {
-        Config::parse("member.toml", text, |_| None)
-    }
+    use crate::config::tests::parse;
 
     #[test]
     fn written_settings_read_back() {
@@ -245,7 +242,7 @@ mod tests {
             "statistics_seconds = -1",
             "state_cache_mib = 134217728",
         ] {
-            let error = Config::parse("member.toml", text, |_| None).expect_err(text);
+            let error = parse(text).expect_err(text);
             assert!(error.to_string().contains(text), "{error}");
         }
     }
@@ -284,7 +281,7 @@ mod tests {
             "7",
         ] {
             let text = format!("api_hosts = [{entry}]");
-            let error = Config::parse("member.toml", &text, |_| None).expect_err(entry);
+            let error = parse(&text).expect_err(entry);
             assert!(error.to_string().contains("api_hosts"), "{error}");
         }
     }

@@ -297,12 +297,7 @@ pub(super) fn with_string(text: &str, key: &str, value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::Config;
-
-    fn parse(text: &str) -> Result<Config, ConfigError> {
-        Config::parse("member.toml", text, |_| None)
-    }
+    use crate::config::tests::parse;
 
     #[test]
     fn what_is_wrong_is_refused_with_its_key_and_value_or_its_line() {
@@ -313,6 +308,17 @@ mod tests {
             ),
             ("log_file_mib = -1", "log_file_mib = -1: "),
             ("observers = [1]", "observers: "),
+            ("observers = 1", "observers = 1: "),
+            ("tables = 2", "tables = 2: "),
+            ("lisen_p2p = \"x\"", "lisen_p2p"),
+            (
+                "keep_checkpoints = 0",
+                "keep_checkpoints must be at least 1",
+            ),
+            (
+                "serve_mib_per_second = 0",
+                "serve_mib_per_second must be at least 1",
+            ),
             ("prune = 1", "prune = 1: integer, not boolean"),
             (
                 "prune = \"maybe\"",

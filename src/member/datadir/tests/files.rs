@@ -16,6 +16,12 @@ fn folder() -> (tempfile::TempDir, std::path::PathBuf) {
     (folder, dir)
 }
 
+fn with_keys() -> (tempfile::TempDir, std::path::PathBuf) {
+    let (folder, dir) = folder();
+    keys::generate(&dir, "ada", "").expect("keys are made");
+    (folder, dir)
+}
+
 fn proves(founder: &Founder) -> bool {
     let proof = founder.consensus.expect("a fresh founder has a key");
     let checks = proof.checks(&Digest::ZERO, ViewId(0), &Digest::ZERO, &founder.identity);
@@ -43,16 +49,14 @@ fn keys_are_private_and_read_back() {
 
 #[test]
 fn keys_are_made_once() {
-    let (_folder, dir) = folder();
-    keys::generate(&dir, "ada", "").expect("keys are made");
+    let (_folder, dir) = with_keys();
     let again = keys::generate(&dir, "ada", "");
     assert!(matches!(again, Err(KeyError::Exists { .. })));
 }
 
 #[test]
 fn wider_permissions_are_refused_with_the_chmod_to_type() {
-    let (_folder, dir) = folder();
-    keys::generate(&dir, "ada", "").expect("keys are made");
+    let (_folder, dir) = with_keys();
     let path = dir.join(keys::CONSENSUS_FILE);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("chmod");
     let error = keys::consensus(&dir).expect_err("too wide").to_string();
@@ -98,8 +102,7 @@ fn members_that_share_a_client_key_keep_it_like_their_own() {
 
 #[test]
 fn a_key_is_bound_once_and_stays_the_same_key() {
-    let (_folder, dir) = folder();
-    keys::generate(&dir, "ada", "").expect("keys are made");
+    let (_folder, dir) = with_keys();
     let before = keys::consensus(&dir).expect("readable");
     assert!(!before.is_bound);
     keys::bind(&dir).expect("bound");
@@ -112,8 +115,7 @@ fn a_key_is_bound_once_and_stays_the_same_key() {
 
 #[test]
 fn a_rotated_key_is_another_of_another_log() {
-    let (_folder, dir) = folder();
-    keys::generate(&dir, "ada", "").expect("keys are made");
+    let (_folder, dir) = with_keys();
     keys::bind(&dir).expect("bound");
     let before = keys::consensus(&dir).expect("readable");
     let after = keys::rotate(&dir, None).expect("rotated");
@@ -124,18 +126,10 @@ fn a_rotated_key_is_another_of_another_log() {
 
 #[test]
 fn a_file_that_is_no_key_is_named() {
-    let (_folder, dir) = folder();
-    keys::generate(&dir, "ada", "").expect("keys are made");
+    let (_folder, dir) = with_keys();
     fs::write(dir.join(keys::IDENTITY_FILE), "nothing").expect("written");
     let error = keys::identity(&dir).expect_err("no key").to_string();
     assert!(error.contains("identity.key"), "{error}");
-}
-
-#[test]
-fn unknown_settings_are_refused_by_name() {
-    let error = Config::parse("member.toml", "lisen_p2p = \"x\"", |_| None);
-    let error = error.expect_err("unknown key").to_string();
-    assert!(error.contains("lisen_p2p"), "{error}");
 }
 
 #[test]
@@ -157,37 +151,17 @@ fn the_environment_wins_over_the_file() {
 }
 
 #[test]
-fn observers_are_named_by_key_and_a_wrong_kind_by_its_setting() {
+fn observers_are_named_by_key() {
     let key = SecretKey::from_seed([3; 32]).public();
     let text = format!("observers = [{{ key = \"{key}\", name = \"eve\", address = \"h:1\" }}]");
     let config = Config::parse("member.toml", &text, |_| None).expect("good settings");
     let read = Config::parse("member.toml", &config.to_toml(), |_| None);
     assert_eq!(read.expect("good settings"), config);
     assert_eq!(config.neighbours.observers[0].key, key);
-    for text in ["observers = 1", "tables = 2", "observer = \"yes\""] {
-        let error = Config::parse("member.toml", text, |_| None).expect_err(text);
-        let key = text.split(' ').next().expect("a key");
-        assert!(error.to_string().contains(key), "{error}");
-    }
 }
 
 #[test]
-fn settings_read_back_from_what_they_print() {
-    let printed = Config::default().to_toml();
-    let read = Config::parse("member.toml", &printed, |_| None).expect("good settings");
-    assert_eq!(read, Config::default());
-}
-
-#[test]
-fn settings_that_are_printed_with_their_meaning_read_back_and_none_leaves_newcomers_out() {
+fn settings_are_printed_with_their_meaning() {
     let printed = Config::default().explained();
-    let read = Config::parse("member.toml", &printed, |_| None).expect("good settings");
-    assert_eq!(read, Config::default());
     assert_eq!(printed.matches("\n# ").count(), 20, "{printed}");
-    for key in ["keep_checkpoints", "serve_mib_per_second"] {
-        let error = Config::parse("member.toml", &format!("{key} = 0"), |_| None);
-        let error = error.expect_err("newcomers find nothing").to_string();
-        let least = format!("{key} must be at least 1");
-        assert!(error.contains(&least), "{error}");
-    }
 }
