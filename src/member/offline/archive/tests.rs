@@ -43,6 +43,13 @@ fn objects(store: &Objects) -> Vec<(String, Bytes)> {
     read.collect()
 }
 
+/// Returns `count` handles of a store in memory, and as many of one in `folder`.
+fn both_kinds(folder: &Path, count: usize) -> [Vec<Objects>; 2] {
+    let address = folder.to_str().expect("text");
+    let local = |_| Objects::open(address, consortium_storage::Access::Write).expect("a folder");
+    [Objects::in_memory(count), (0..count).map(local).collect()]
+}
+
 fn is_certificate_below(record: &Record, height: u64) -> bool {
     matches!(record, Record::Certificate(held) if held.ballot.height.0 < height)
 }
@@ -342,15 +349,15 @@ fn members_with_different_certificates_write_equal_extents() {
         Record::Decision(_) | Record::Engine(..) | Record::Fault(_) => true,
     });
     let other = world.observe(&kept.cloned().collect::<Vec<_>>());
-    let (ours, theirs) = (Objects::in_memory(2), Objects::in_memory(2));
-    let [store, look] = <[Objects; 2]>::try_from(ours).ok().expect("two");
-    let [other_store, other_look] = <[Objects; 2]>::try_from(theirs).ok().expect("two");
-    let round = archive(&world.member(), store).expect("archived");
-    let same = archive(&other, other_store).expect("archived");
+    let [(round, ours), (same, theirs)] = [world.member(), other].map(|dir| {
+        let mut stores = Objects::in_memory(2);
+        let round = archive(&dir, stores.remove(0)).expect("archived");
+        (round, objects(&stores[0]))
+    });
     assert!(round.written >= 5, "{round:?}");
     assert_eq!(round.height, Height(40));
     assert_eq!((round.written, round.height), (same.written, same.height));
-    let (ours, theirs) = (objects(&look), objects(&other_look));
+
     let is_proof = |name: &str| name.ends_with(".proof");
     let content = |all: &[(String, Bytes)]| -> Vec<(String, Bytes)> {
         let kept = all.iter().filter(|(name, _)| !is_proof(name));
@@ -369,9 +376,7 @@ fn many_archivers_at_once_leave_every_extent_once() {
     world.write_log(&story);
     let other = world.observe(&story);
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let address = folder.path().to_str().expect("text").to_owned();
-    let local = || Objects::open(&address, consortium_storage::Access::Write).expect("a folder");
-    for mut stores in [Objects::in_memory(7), (0..7).map(|_| local()).collect()] {
+    for mut stores in both_kinds(folder.path(), 7) {
         let look = stores.pop().expect("seven");
         let rounds: Vec<Round> = thread::scope(|scope| {
             let (member, other) = (world.member(), &other);
@@ -461,9 +466,7 @@ pub(crate) fn up_to(story: &[Record], height: u64) -> usize {
 #[test]
 fn a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let address = folder.path().to_str().expect("text").to_owned();
-    let local = || Objects::open(&address, consortium_storage::Access::Write).expect("a folder");
-    for mut stores in [Objects::in_memory(3), (0..3).map(|_| local()).collect()] {
+    for mut stores in both_kinds(folder.path(), 3) {
         let world = World::new();
         let story = world.story(40);
         let name = tail(&world.genesis.chain());

@@ -137,6 +137,14 @@ fn response_of(stamp: &Newest) -> String {
     stamp.object.replace(".txt", ".tsr")
 }
 
+/// Returns an archived ledger, an authority, and the member's stamper, which has no stamp yet.
+fn member_stamper() -> (Ledger, Arc<Server>, Stamper) {
+    let ledger = Ledger::new();
+    let server = server(365);
+    let stamper = ledger.stamper(&ledger.world.member(), &server);
+    (ledger, server, stamper)
+}
+
 #[test]
 fn a_stamp_follows_every_hour_and_covers_the_new_blocks() {
     let (ledger, server) = (Ledger::new(), server(365));
@@ -173,9 +181,8 @@ fn a_stamp_follows_every_hour_and_covers_the_new_blocks() {
 
 #[test]
 fn a_backlog_is_stamped_after_the_new_blocks_and_a_gap_once_it_is_filled() {
-    let (ledger, server) = (Ledger::new(), server(365));
+    let (ledger, server, mut stamper) = member_stamper();
     let policy = trusting(&[&server], 0);
-    let mut stamper = ledger.stamper(&ledger.world.member(), &server);
     stamper.extents_max = 3;
 
     let objects = ledger.objects();
@@ -243,9 +250,8 @@ fn a_stamp_from_another_authority_proves_nothing() {
 
 #[test]
 fn the_stamps_of_one_history_do_not_cover_another() {
-    let (ledger, server) = (Ledger::new(), server(365));
+    let (ledger, server, stamper) = member_stamper();
     let policy = trusting(&[&server], 0);
-    let stamper = ledger.stamper(&ledger.world.member(), &server);
     let real = stamper.stamp(now(), false).unwrap();
 
     let (objects, genesis) = (ledger.objects(), &ledger.world.genesis);
@@ -275,8 +281,8 @@ fn the_stamps_of_one_history_do_not_cover_another() {
 
 #[test]
 fn a_block_must_be_stamped_soon_after_its_own_time() {
-    let (ledger, server) = (Ledger::new(), server(365));
-    let stamper = ledger.stamper(&ledger.world.member(), &server);
+    let (ledger, server, stamper) = member_stamper();
+
     let strict = Policy {
         delay_max: Duration::ZERO,
         ..trusting(&[&server], 1)
@@ -300,10 +306,8 @@ fn a_block_must_be_stamped_soon_after_its_own_time() {
 
 #[test]
 fn the_audit_rejects_an_old_gap_and_stamps_of_another_chain() {
-    let ledger = Ledger::new();
-    let server = server(365);
+    let (ledger, server, stamper) = member_stamper();
     let genesis = &ledger.world.genesis;
-    let stamper = ledger.stamper(&ledger.world.member(), &server);
     stamper.stamp(now(), false).unwrap();
 
     // The stamp was just in time for the first block, and much more time has passed since.
@@ -373,8 +377,8 @@ fn a_stamp_outlasts_its_certificate_only_if_it_is_renewed() {
 
 #[test]
 fn the_audit_finds_changed_and_missing_stamps_and_blocks() {
-    let (ledger, server) = (Ledger::new(), server(365));
-    let stamper = ledger.stamper(&ledger.world.member(), &server);
+    let (ledger, server, stamper) = member_stamper();
+
     let [first, _] = [0; 2].map(|_| stamper.stamp(now() + HOUR, false).unwrap());
 
     let objects = ledger.objects();
@@ -451,8 +455,8 @@ fn a_token_that_no_reader_would_accept_is_rejected_even_without_roots() {
 
 #[test]
 fn a_member_does_not_stamp_an_archive_that_lacks_its_newest_block() {
-    let (ledger, server) = (Ledger::new(), server(365));
-    let stamper = ledger.stamper(&ledger.world.member(), &server);
+    let (ledger, _server, stamper) = member_stamper();
+
     let tail = crate::archive::tail(&ledger.world.genesis.chain());
     ledger.objects().remove(&tail).unwrap();
 

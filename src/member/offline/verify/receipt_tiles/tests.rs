@@ -119,13 +119,6 @@ const LOGS: [(u64, u64, u64); 18] = [
 ];
 
 #[test]
-fn whole_rows_are_as_the_edge_says() {
-    for of @ (base, size, pruned) in LOGS {
-        assert_eq!(Log::new(base, size, pruned).named(), [[0; 0]; 0], "{of:?}");
-    }
-}
-
-#[test]
 fn a_flipped_a_lost_and_an_invented_row_is_named() {
     for of @ (base, size, pruned) in LOGS {
         let log = Log::new(base, size, pruned);

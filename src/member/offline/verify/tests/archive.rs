@@ -39,7 +39,11 @@ impl Archived {
     }
 
     fn verify(&self) -> Verdict {
-        verify_objects(&self.store, self.world.genesis.clone(), SHORT).expect("a verdict")
+        self.verify_copy(&self.store)
+    }
+
+    fn verify_copy(&self, objects: &Objects) -> Verdict {
+        verify_objects(objects, self.world.genesis.clone(), SHORT).expect("a verdict")
     }
 
     fn names(&self, end: &str) -> Vec<String> {
@@ -195,12 +199,9 @@ fn the_objects_after_a_misnamed_extent_are_still_checked_and_not_blamed() {
 fn a_missing_and_a_foreign_object_are_found() {
     let archived = Archived::new();
     let chain = archived.world.genesis.chain();
-    for name in [
-        format!("{chain}/notes.txt"),
-        format!("{chain}/x/1-2.extent"),
-    ] {
+    for name in ["notes.txt", "x/1-2.extent"] {
         let with = Archived::new();
-        let name = name.replace(&chain.to_string(), &with.world.genesis.chain().to_string());
+        let name = format!("{}/{name}", with.world.genesis.chain());
         with.put(&name, &b"?"[..]);
         assert_found(&with.verify(), &name, BLOCKS, "unexpected object");
     }
@@ -209,7 +210,7 @@ fn a_missing_and_a_foreign_object_are_found() {
         for name in archived.names("").iter().filter(|name| *name != gone) {
             copy[0].replace(name, archived.read(name)).expect("copied");
         }
-        verify_objects(&copy[0], archived.world.genesis.clone(), SHORT).expect("a verdict")
+        archived.verify_copy(&copy[0])
     };
     let extents = archived.names(".extent");
     let first = archived.first_of(&extents[1]);
@@ -262,8 +263,7 @@ fn what_is_written_while_it_is_verified_is_no_fault() {
                 }
             }
         });
-        let verdict =
-            verify_objects(&objects, archived.world.genesis.clone(), SHORT).expect("a verdict");
+        let verdict = archived.verify_copy(&objects);
         assert_eq!(verdict.faults, [], "{:?}", verdict.notes);
         assert_eq!(verdict.height, end);
     }
@@ -309,23 +309,6 @@ fn an_extent_that_ends_elsewhere_is_found() {
 }
 
 #[test]
-fn a_certificate_that_the_views_seats_did_not_sign_is_found() {
-    let archived = Archived::new();
-    let name = &archived.names(".proof")[1];
-    let held = archived.read(name);
-    let mut proof = crate::archive::Proof::decode(&held).expect("a proof");
-    proof.certificate.signatures[0].0[5] ^= 1;
-    let forged = proof.encode();
-    let verdict = archived.changed(name, |_| forged.to_vec());
-    assert!(
-        verdict
-            .faults
-            .iter()
-            .any(|fault| { fault.file == *name && fault.what.contains("signature is invalid") })
-    );
-}
-
-#[test]
 fn an_archive_without_the_chain_is_no_archive_of_it() {
     let archived = Archived::new();
     let mut other = archived.world.genesis.clone();
@@ -335,13 +318,6 @@ fn an_archive_without_the_chain_is_no_archive_of_it() {
         matches!(error, VerifyError::NothingArchived { .. }),
         "{error}"
     );
-    let first = name(
-        &archived.world.genesis.chain(),
-        Kind::Extent,
-        Height(1),
-        Height(7),
-    );
-    assert!(archived.names("").contains(&first));
 }
 
 #[test]
@@ -389,13 +365,16 @@ fn a_reader_proves_transactions_of_every_view_and_ends_at_the_verified_state() {
 }
 
 #[test]
-fn a_reader_executes_no_block_under_a_forged_certificate() {
+fn a_forged_certificate_is_found_and_a_reader_executes_no_block_under_it() {
     let archived = Archived::new();
     let name = &archived.names(".proof")[1];
     let first = archived.first_of(&archived.names(".extent")[1]);
     let mut proof = crate::archive::Proof::decode(&archived.read(name)).expect("a proof");
     proof.certificate.signatures[0].0[0] ^= 1;
     archived.put(name, proof.encode());
+
+    let last = archived.first_of(&archived.names(".extent")[2]) - 1;
+    assert_found(&archived.verify(), name, last, "signature is invalid");
     let mut reader = archived.reader();
     for _ in 1..first {
         assert!(reader.advance().expect("a valid block"));

@@ -83,6 +83,13 @@ fn certificate_at(story: &mut [Record], height: u64) -> &mut Certificate {
     found.expect("it is in the story")
 }
 
+/// Returns the index of the last batch that is logged before the block at `height`.
+fn batch_of(story: &[Record], height: u64) -> usize {
+    let mut earlier = story[..block_at(story, height)].iter();
+    let found = earlier.rposition(|record| matches!(record, Record::Batch(_)));
+    found.expect("the block names a batch")
+}
+
 /// Returns the record of a WRITE vote for a block that does not exist.
 fn stray_write(view: ViewId, height: Height) -> Record {
     let lock = Lock {
@@ -213,10 +220,8 @@ fn swapped_blocks_are_found() {
 #[test]
 fn a_dropped_batch_is_found_at_the_block_that_names_it() {
     let (world, mut story) = world();
-    let block = block_at(&story, 17);
-    let is_batch = |record: &Record| matches!(record, Record::Batch(_));
-    let batch = story[..block].iter().rposition(is_batch);
-    story.remove(batch.expect("block 17 names one"));
+    let batch = batch_of(&story, 17);
+    story.remove(batch);
     let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 17, "is not in the log before it");
     assert_eq!(verdict.faults.len(), 1);
@@ -243,10 +248,8 @@ fn a_batch_logged_behind_the_block_that_inlines_it_is_no_fault() {
 #[test]
 fn a_batch_signed_by_nobody_is_found_at_its_block() {
     let (world, mut story) = world();
-    let block = block_at(&story, 17);
-    let is_batch = |record: &Record| matches!(record, Record::Batch(_));
-    let batch = story[..block].iter().rposition(is_batch);
-    let batch = batch.expect("block 17 names one");
+    let batch = batch_of(&story, 17);
+
     let Record::Batch(bytes) = &story[batch] else {
         panic!("it is a batch")
     };
@@ -288,28 +291,7 @@ fn a_block_with_another_state_root_is_found() {
     assert_found(&verdict, "data/log/", 33, "has the parent");
     assert_eq!(verdict.height, Height(31));
     assert_eq!(verdict.state_digest, Digest::ZERO);
-}
-
-#[test]
-fn the_program_is_suspected_only_if_its_replay_gives_another_result() {
-    type Change = fn(&mut Vec<Record>);
-    let other_result: Change = |story| {
-        let index = block_at(story, 32);
-        block_mut(story, index).header.state = Some(Digest::ZERO);
-        story.truncate(index + 1);
-    };
-    let stray_vote: Change = |story| {
-        let index = block_at(story, 30);
-        story.insert(index, stray_write(ViewId(0), Height(30)));
-    };
-
-    for (change, is_suspected) in [(other_result, true), (stray_vote, false)] {
-        let (world, mut story) = world();
-        change(&mut story);
-        let verdict = verify_log(&world, &story);
-        assert!(!verdict.ok);
-        assert_eq!(verdict.suspects_program, is_suspected, "{verdict:#?}");
-    }
+    assert!(verdict.suspects_program, "the replay gave another result");
 }
 
 #[test]
@@ -335,6 +317,7 @@ fn a_vote_that_contradicts_an_earlier_one_is_found() {
     assert_found(&verdict, "data/log/", 30, "Write in regency 0 is for");
     assert_found(&verdict, "data/log/", 32, "PERSIST is for header");
     assert_eq!(verdict.faults.len(), 2);
+    assert!(!verdict.suspects_program, "the replay agrees with the log");
 }
 
 #[test]
