@@ -4,38 +4,29 @@
 //! any number of series.
 
 use std::fmt;
-use std::sync::atomic::AtomicU64;
 
-use consortium_api::{Health, LatencyHistogram, MemberState};
+use consortium_api::{LatencyHistogram, MemberHealth, MemberState};
 use consortium_blocks::time;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::metrics::{Labels, gauge};
+use super::metrics::Metrics;
 use super::{health, problems};
-use crate::handle::{Handle, Parts};
-
-type Gauges = Family<Labels, Gauge<u64, AtomicU64>>;
+use crate::handle::Parts;
 
 /// Registers the metrics that a member also has while it starts.
-pub(super) fn register_basics(registry: &mut Registry, is_ready: bool) {
+pub(super) fn register_basics(metrics: &mut Metrics, is_ready: bool) {
     let help = "1 if this member passes all readiness checks";
-    gauge(registry, "ready", help, is_ready.into());
+    metrics.gauge("ready", help, u64::from(is_ready));
 
-    let build = Gauges::default();
-    let labels = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
-    build.get_or_create(&labels).set(1);
-    registry.register("build_info", "1, with this member's version", build);
+    let labels = [("version", env!("CARGO_PKG_VERSION"))];
+    metrics.gauge_by("build_info", "1, with this member's version", &labels, 1);
 }
 
 /// Registers the metrics of a running member.
-pub(super) fn register(handle: &Handle, registry: &mut Registry) {
-    let parts = &handle.parts;
-    let health = problems::register_metrics(parts, registry);
-    register_basics(registry, health.ready);
+pub(super) fn register(parts: &Parts, metrics: &mut Metrics) {
+    let health = problems::register_metrics(parts, metrics);
+    register_basics(metrics, health.ready);
 
     for (name, help, value) in [
         (
@@ -74,76 +65,62 @@ pub(super) fn register(handle: &Handle, registry: &mut Registry) {
             health::supported_decisions(parts) as u64,
         ),
     ] {
-        gauge(registry, name, help, value);
+        metrics.gauge(name, help, value);
     }
 
-    members(&health, registry);
-    disk(parts, registry);
+    for member in &health.members {
+        register_member(member, metrics);
+    }
+    disk(parts, metrics);
 
     let help = "time from receiving a submission until it reached the requested stage";
     let latency = Latency(health.counters.commit_latency);
-    registry.register("commit_latency_seconds", help, latency);
+    metrics
+        .registry
+        .register("commit_latency_seconds", help, latency);
 }
 
-fn members(health: &Health, registry: &mut Registry) {
-    let info = Gauges::default();
-    let state = Gauges::default();
-    let since = Gauges::default();
-    let lag = Gauges::default();
-    let clock_off = Gauges::default();
-    for member in &health.members {
-        let mut labels = vec![
-            ("member", member.id.to_string()),
-            ("name", member.name.clone()),
-        ];
-        info.get_or_create(&labels).set(1);
-        let is_off = problems::clock_difference_seconds(member).is_some();
-        clock_off.get_or_create(&labels).set(is_off.into());
-        if let Some(since_us) = member.unreachable_since.as_deref().and_then(time::read) {
-            since.get_or_create(&labels).set(since_us / 1_000_000);
-        }
-        if let Some(blocks) = member.lag
-            && member.state != MemberState::Unreachable
-        {
-            lag.get_or_create(&labels).set(blocks);
-        }
-        labels.push(("state", member.state.name().to_owned()));
-        state.get_or_create(&labels).set(1);
-    }
+fn register_member(member: &MemberHealth, metrics: &mut Metrics) {
+    let id = member.id.to_string();
+    let labels = [("member", id.as_str()), ("name", member.name.as_str())];
+    metrics.gauge_by(
+        "member_info",
+        "1, with the member's ID and name",
+        &labels,
+        1,
+    );
 
-    for (name, help, family) in [
-        ("member_info", "1, with the member's ID and name", info),
-        ("member_state", "1 for the member's current state", state),
-        (
-            "member_unreachable_since_timestamp_seconds",
-            "when the member became unreachable",
-            since,
-        ),
-        (
-            "member_clock_off",
-            "1 if the member's clock differs too much from ours",
-            clock_off,
-        ),
-        (
-            "member_lag_blocks",
-            "how far the height that the member claims is below the newest certified height",
-            lag,
-        ),
-    ] {
-        registry.register(name, help, family);
+    let with_state = [labels[0], labels[1], ("state", member.state.name())];
+    let help = "1 for the member's current state";
+    metrics.gauge_by("member_state", help, &with_state, 1);
+
+    let is_off = problems::clock_difference_seconds(member).is_some();
+    let help = "1 if the member's clock differs too much from ours";
+    metrics.gauge_by("member_clock_off", help, &labels, is_off.into());
+
+    if let Some(since_us) = member.unreachable_since.as_deref().and_then(time::read) {
+        let name = "member_unreachable_since_timestamp_seconds";
+        let help = "when the member became unreachable";
+        metrics.gauge_by(name, help, &labels, since_us / 1_000_000);
+    }
+    if let Some(blocks) = member.lag
+        && member.state != MemberState::Unreachable
+    {
+        let help = "how far the height that the member claims is below the newest certified height";
+        metrics.gauge_by("member_lag_blocks", help, &labels, blocks);
     }
 }
 
-fn disk(parts: &Parts, registry: &mut Registry) {
+fn disk(parts: &Parts, metrics: &mut Metrics) {
     let disk = match problems::Disk::measure(&parts.data) {
         Ok(disk) => disk,
         Err(error) => return tracing::warn!(%error, "cannot measure the free disk space"),
     };
 
     let help = "space that this member can still use on the file system of its data";
-    gauge(registry, "disk_free_bytes", help, disk.free_bytes);
+    metrics.gauge("disk_free_bytes", help, disk.free_bytes);
     let help = "size of the file system of this member's data";
-    gauge(registry, "disk_size_bytes", help, disk.size_bytes);
+    metrics.gauge("disk_size_bytes", help, disk.size_bytes);
 }
 
 /// Presents the API's histogram as a metric.

@@ -358,7 +358,7 @@ impl api::Host for Handle {
     }
 
     fn metrics(&self) -> String {
-        metrics::scrape(self)
+        metrics::scrape(&self.parts)
     }
 
     fn confirm(&self) -> Answer<'_, ()> {

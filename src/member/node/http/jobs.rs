@@ -4,17 +4,12 @@
 //! must be signed by this member or by one of its named clients, and be recent and newer than the
 //! last one. Nobody else can therefore invent a job, retire it, or keep a dead one alive.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, PoisonError};
 
 use consortium_api::{JobReport, Refusal, SignedJobReport};
 use consortium_crypto::PublicKey;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::metrics::Labels;
+use super::metrics::Metrics;
 use crate::clock::Clock;
 use crate::handle::Parts;
 use crate::jobs::{self, Job};
@@ -83,16 +78,12 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     all.iter().flat_map(Job::warnings).collect()
 }
 
-pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
-    let mut families = BTreeMap::<_, Family<Labels, Gauge<u64, AtomicU64>>>::new();
+pub(super) fn register_metrics(parts: &Parts, metrics: &mut Metrics) {
     let now_seconds = Clock::wall().0 / 1_000_000;
     for job in jobs::read(&parts.dir) {
         let command = &job.report.command;
-        let labels = vec![("command", command.clone()), ("id", job.id.clone())];
-        let mut set = |name: &str, help: &'static str, value: u64| {
-            let family = families.entry((name.to_owned(), help)).or_default();
-            family.get_or_create(&labels).set(value);
-        };
+        let labels = [("command", command.as_str()), ("id", job.id.as_str())];
+        let mut set = |name: &str, help: &str, value| metrics.gauge_by(name, help, &labels, value);
 
         set("job_up", "1 if the job is running", job.is_running().into());
         let help = "1 unless the job needs the operator";
@@ -110,9 +101,5 @@ pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
                 set(&format!("{command}_{name}"), help, *value);
             }
         }
-    }
-
-    for ((name, help), family) in families {
-        registry.register(name, help, family);
     }
 }

@@ -4,60 +4,130 @@
 //! on the members and on fixed sets of labels, so peers cannot make it grow. The metrics are listed
 //! in `docs/operate/monitor.md`.
 
+use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consortium_api::{Bootstrap, BootstrapStage};
 use consortium_membership::Liveness;
+use consortium_net::Net;
 use consortium_replica::FaultKind;
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::encoding::EncodeGaugeValue;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 use super::{health_metrics, peer_warnings, retention};
-use crate::handle::Handle;
+use crate::handle::Parts;
 use crate::sync::request_queue::Missed;
 
-pub(super) type Labels = Vec<(&'static str, String)>;
-type Counters = Family<Labels, Counter>;
+type Labels = Vec<(&'static str, String)>;
+
+/// The metrics of one scrape. A metric with labels is registered with its first series.
+pub(super) struct Metrics {
+    pub(super) registry: Registry,
+    gauges: BTreeMap<String, Family<Labels, Gauge<u64, AtomicU64>>>,
+    counters: BTreeMap<String, Family<Labels, Counter>>,
+}
+
+impl Metrics {
+    fn new() -> Self {
+        Self {
+            registry: Registry::with_prefix("consortium"),
+            gauges: BTreeMap::new(),
+            counters: BTreeMap::new(),
+        }
+    }
+
+    /// Registers a gauge without labels.
+    pub(super) fn gauge<T>(&mut self, name: &str, help: &str, value: T)
+    where
+        T: EncodeGaugeValue + Debug + Send + Sync + 'static,
+    {
+        self.registry.register(name, help, ConstGauge::new(value));
+    }
+
+    /// Adds `value` to the series of the gauge `name` that has these labels.
+    pub(super) fn gauge_by(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: &[(&'static str, &str)],
+        value: u64,
+    ) {
+        let family = self.gauges.entry(name.into()).or_insert_with(|| {
+            let family = Family::default();
+            self.registry.register(name, help, family.clone());
+            family
+        });
+        family.get_or_create(&owned(labels)).inc_by(value);
+    }
+
+    /// Adds `value` to the series of the counter `name` that has these labels.
+    fn counter_by(&mut self, name: &str, help: &str, labels: &[(&'static str, &str)], value: u64) {
+        let family = self.counters.entry(name.into()).or_insert_with(|| {
+            let family = Family::default();
+            self.registry.register(name, help, family.clone());
+            family
+        });
+        family.get_or_create(&owned(labels)).inc_by(value);
+    }
+
+    fn into_text(self) -> String {
+        let mut text = String::new();
+        // Writing to a string fails only if a metric's encoder fails, which ours never do.
+        if let Err(error) = crate::encode_with_process(&mut text, &self.registry) {
+            tracing::warn!(%error, "cannot encode the metrics");
+        }
+        text
+    }
+}
+
+fn owned(labels: &[(&'static str, &str)]) -> Labels {
+    labels
+        .iter()
+        .map(|&(key, value)| (key, value.into()))
+        .collect()
+}
 
 /// Returns the metrics of a running member.
-pub(crate) fn scrape(handle: &Handle) -> String {
-    let mut registry = Registry::with_prefix("consortium");
-    chain(handle, &mut registry);
-    kept(handle, &mut registry);
-    super::usage::register_metrics(&handle.parts, &mut registry);
-    super::jobs::register_metrics(&handle.parts, &mut registry);
-    misbehaviour(handle, &mut registry);
-    counted(handle, &mut registry);
-    super::current_read_metrics::register(&handle.parts.current_reads.counts, &mut registry);
-    network(handle, &mut registry);
-    overlay(handle, &mut registry);
-    datagrams(handle, &mut registry);
-    clocks(handle, &mut registry);
-    health_metrics::register(handle, &mut registry);
-    bootstrapping(&mut registry, false);
-    written(&registry)
+pub(crate) fn scrape(parts: &Parts) -> String {
+    let mut metrics = Metrics::new();
+    chain(parts, &mut metrics);
+    kept(parts, &mut metrics);
+    super::usage::register_metrics(parts, &mut metrics);
+    super::jobs::register_metrics(parts, &mut metrics);
+    misbehaviour(parts, &mut metrics);
+    counted(parts, &mut metrics);
+    current_reads(parts, &mut metrics);
+    overlay(parts, &mut metrics);
+    if let Some(net) = parts.net.upgrade() {
+        network(&net, &mut metrics);
+        datagrams(&net, &mut metrics);
+        clocks(&net, &mut metrics);
+    }
+    health_metrics::register(parts, &mut metrics);
+    bootstrapping(&mut metrics, false);
+    metrics.into_text()
 }
 
 /// Returns the metrics of a member that is still starting.
 pub(crate) fn of_start(progress: &Bootstrap) -> String {
-    let mut registry = Registry::with_prefix("consortium");
-    bootstrapping(&mut registry, true);
-    health_metrics::register_basics(&mut registry, false);
+    let mut metrics = Metrics::new();
+    bootstrapping(&mut metrics, true);
+    health_metrics::register_basics(&mut metrics, false);
 
-    let stages = Family::<Labels, Gauge>::default();
+    let help = "1 for the startup stage that this member is currently in";
     for stage in BootstrapStage::ALL {
-        let labels = vec![("stage", stage.name().to_owned())];
-        stages
-            .get_or_create(&labels)
-            .set((stage == progress.stage).into());
+        let is_current = stage == progress.stage;
+        metrics.gauge_by(
+            "bootstrap_stage",
+            help,
+            &[("stage", stage.name())],
+            is_current.into(),
+        );
     }
-    registry.register(
-        "bootstrap_stage",
-        "1 for the startup stage that this member is currently in",
-        stages,
-    );
 
     let gauges = [
         (
@@ -87,34 +157,18 @@ pub(crate) fn of_start(progress: &Bootstrap) -> String {
         ),
     ];
     for (name, help, value) in gauges {
-        gauge(&mut registry, name, help, value);
+        metrics.gauge(name, help, value);
     }
 
-    written(&registry)
+    metrics.into_text()
 }
 
-fn bootstrapping(registry: &mut Registry, is_starting: bool) {
+fn bootstrapping(metrics: &mut Metrics, is_starting: bool) {
     let help = "1 while this member is starting and cannot serve requests yet";
-    gauge(registry, "bootstrapping", help, is_starting.into());
+    metrics.gauge("bootstrapping", help, u64::from(is_starting));
 }
 
-fn written(registry: &Registry) -> String {
-    let mut text = String::new();
-    // Writing to a string fails only if a metric's encoder fails, which ours never do.
-    if let Err(error) = crate::encode_with_process(&mut text, registry) {
-        tracing::warn!(%error, "cannot encode the metrics");
-    }
-    text
-}
-
-pub(super) fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
-    let gauge = Gauge::<u64, AtomicU64>::default();
-    gauge.set(value);
-    registry.register(name, help, gauge);
-}
-
-fn chain(handle: &Handle, registry: &mut Registry) {
-    let parts = &handle.parts;
+fn chain(parts: &Parts, metrics: &mut Metrics) {
     let (overview, held) = parts.shared_status.overview();
     let tip = parts.shared_status.tip();
     let count = |number: usize| number as u64;
@@ -180,22 +234,20 @@ fn chain(handle: &Handle, registry: &mut Registry) {
     ];
 
     for (name, help, value) in gauges {
-        gauge(registry, name, help, value);
+        metrics.gauge(name, help, value);
     }
 }
 
 /// Registers the metrics on snapshots and disk usage.
-fn kept(handle: &Handle, registry: &mut Registry) {
-    let parts = &handle.parts;
-    let seconds = Gauge::<f64, AtomicU64>::default();
-    seconds.set(parts.shared_status.snapshot_seconds());
+fn kept(parts: &Parts, metrics: &mut Metrics) {
+    let seconds = parts.shared_status.snapshot_seconds();
     let help = "how long the last snapshot took";
-    registry.register("snapshot_seconds", help, seconds);
+    metrics.gauge("snapshot_seconds", help, seconds);
 
     let held = parts.index.snapshot_store().held();
     let bytes = held.last().map_or(0, |held| held.taken.bytes);
     let help = "size of the last snapshot in bytes";
-    gauge(registry, "snapshot_bytes", help, bytes);
+    metrics.gauge("snapshot_bytes", help, bytes);
 
     let retained = match retention::retained(parts) {
         Ok(retained) => retained,
@@ -223,13 +275,14 @@ fn kept(handle: &Handle, registry: &mut Registry) {
         ),
     ];
     for (name, help, value) in gauges {
-        gauge(registry, name, help, value);
+        metrics.gauge(name, help, value);
     }
 }
 
-fn counted(handle: &Handle, registry: &mut Registry) {
-    let counts = &handle.parts.counts;
-    let rounds = handle.overview().rounds;
+fn counted(parts: &Parts, metrics: &mut Metrics) {
+    let counts = &parts.counts;
+    let attestations = &parts.current_reads.counts.attestations;
+    let rounds = parts.shared_status.overview().0.rounds;
     let totals = [
         (
             "decisions",
@@ -260,221 +313,186 @@ fn counted(handle: &Handle, registry: &mut Registry) {
         (
             "transaction_copies",
             "transactions that appeared in a block again after they had executed",
-            handle.parts.pending_replies.copies(),
+            parts.pending_replies.copies(),
+        ),
+        (
+            "attestations",
+            "attestations that this member has signed for clients and peers",
+            attestations.load(Ordering::Relaxed),
         ),
     ];
     for (name, help, value) in totals {
-        let counter = Counter::<u64>::default();
-        counter.inc_by(value);
-        registry.register(name, help, counter);
+        metrics
+            .registry
+            .register(name, help, ConstCounter::new(value));
     }
 
-    let requests = Counters::default();
-    for (class, count) in (1..).zip(&counts.answered) {
-        let labels = vec![("status", format!("{class}xx"))];
-        let counter = requests.get_or_create(&labels);
-        counter.inc_by(count.load(Ordering::Relaxed));
-    }
     let help = "HTTP requests, by class of status code";
-    registry.register("api_requests", help, requests);
+    for (class, count) in (1..).zip(&counts.answered) {
+        let status = format!("{class}xx");
+        let count = count.load(Ordering::Relaxed);
+        metrics.counter_by("api_requests", help, &[("status", &status)], count);
+    }
 
-    desks(&counts.missed, registry);
+    desks(&counts.missed, metrics);
 }
 
 /// Registers the counts of peers' requests that were dropped because a queue was full.
-fn desks(missed: &Missed, registry: &mut Registry) {
-    let dropped = Counters::default();
-    for (sync_queue, count) in [
+fn desks(missed: &Missed, metrics: &mut Metrics) {
+    let help =
+        "peers' requests for stored data that were dropped because a queue was full, by queue";
+    for (desk, count) in [
         ("librarian", &missed.members),
         ("teacher", &missed.newcomers),
     ] {
-        let labels = vec![("desk", sync_queue.to_owned())];
-        let counter = dropped.get_or_create(&labels);
-        counter.inc_by(count.load(Ordering::Relaxed));
+        let count = count.load(Ordering::Relaxed);
+        metrics.counter_by("servings_dropped", help, &[("desk", desk)], count);
     }
-
-    let help =
-        "peers' requests for stored data that were dropped because a queue was full, by queue";
-    registry.register("servings_dropped", help, dropped);
 }
 
-fn misbehaviour(handle: &Handle, registry: &mut Registry) {
-    let parts = &handle.parts;
-    let faults = Counters::default();
-    for kind in FaultKind::ALL {
-        // Create every series up front, because an alert needs it to exist before the first fault.
-        let labels = vec![("kind", kind.name().to_owned())];
-        faults.get_or_create(&labels).inc_by(0);
+fn current_reads(parts: &Parts, metrics: &mut Metrics) {
+    let counts = &parts.current_reads.counts;
+    let help = "current reads, which are complete if this member could attest, or if a relayed \
+                read or a shared round collected a quorum";
+    for (kind, reads) in [
+        ("direct", &counts.direct),
+        ("relayed", &counts.relayed),
+        ("shared", &counts.shared),
+    ] {
+        for (outcome, count) in [
+            ("complete", &reads.complete),
+            ("incomplete", &reads.incomplete),
+        ] {
+            let labels = [("kind", kind), ("outcome", outcome)];
+            metrics.counter_by(
+                "current_reads",
+                help,
+                &labels,
+                count.load(Ordering::Relaxed),
+            );
+        }
     }
-    for (kind, count) in parts.shared_status.overview().0.faults {
-        let labels = vec![("kind", kind.name().to_owned())];
-        faults.get_or_create(&labels).inc_by(count);
-    }
-    registry.register(
-        "faults",
-        "observed faults of other members, by kind",
-        faults,
-    );
+}
 
-    let dropped = Counters::default();
-    for (member, count) in parts.dropped.read() {
-        let labels = vec![("member", member.to_string())];
-        dropped.get_or_create(&labels).inc_by(count);
+fn misbehaviour(parts: &Parts, metrics: &mut Metrics) {
+    // Every kind has a series, because an alert needs it to exist before the first fault.
+    let faults = parts.shared_status.overview().0.faults;
+    let help = "observed faults of other members, by kind";
+    for kind in FaultKind::ALL {
+        let count = faults.get(&kind).copied().unwrap_or(0);
+        metrics.counter_by("faults", help, &[("kind", kind.name())], count);
     }
+
     let help = "frames that were malformed or had an invalid signature, by sender";
-    registry.register("frames_dropped", help, dropped);
+    for (member, count) in parts.dropped.read() {
+        metrics.counter_by(
+            "frames_dropped",
+            help,
+            &[("member", &member.to_string())],
+            count,
+        );
+    }
 }
 
 /// Registers the offsets between the other members' clocks and ours.
-fn clocks(handle: &Handle, registry: &mut Registry) {
-    let Some(net) = handle.parts.net.upgrade() else {
-        return;
-    };
-
+fn clocks(net: &Net, metrics: &mut Metrics) {
     let ahead = Family::<Labels, Gauge<f64, AtomicU64>>::default();
     for (member, ahead_us) in net.clocks() {
         let labels = vec![("member", member.to_string())];
         ahead.get_or_create(&labels).set(ahead_us as f64 / 1e6);
     }
     let help = "how far the member's clock is ahead of ours, in seconds";
-    registry.register("clock_ahead_seconds", help, ahead);
+    metrics
+        .registry
+        .register("clock_ahead_seconds", help, ahead);
 
-    let apart = Gauge::<f64, AtomicU64>::default();
-    let apart_ms = peer_warnings::clocks(&net).map_or(0, |clocks| clocks.apart_ms);
-    apart.set(apart_ms as f64 / 1e3);
+    let apart_ms = peer_warnings::clocks(net).map_or(0, |clocks| clocks.apart_ms);
     let help = "difference between the earliest and the latest clock of all members, in seconds";
-    registry.register("clocks_apart_seconds", help, apart);
+    metrics.gauge("clocks_apart_seconds", help, apart_ms as f64 / 1e3);
 }
 
-fn network(handle: &Handle, registry: &mut Registry) {
-    let Some(stats) = handle.net_stats() else {
-        return;
-    };
+fn network(net: &Net, metrics: &mut Metrics) {
+    let stats = net.stats();
+    for (peer, stats) in stats.peers {
+        let id = peer.to_string();
+        let member = ("member", id.as_str());
+        let help = "1 while the member is connected";
+        metrics.gauge_by("peer_up", help, &[member], stats.up.into());
 
-    let up = Family::<Labels, Gauge>::default();
-    let names = [
-        "sent_frames",
-        "sent_bytes",
-        "received_bytes",
-        "frames_lost",
-        "connects",
-    ];
-    let counters = names.map(|_| Counters::default());
-
-    for (peer, stats) in &stats.peers {
-        let member = ("member", peer.to_string());
-        up.get_or_create(&vec![member.clone()]).set(stats.up.into());
-        for (lane, stats) in [("votes", &stats.votes), ("bulk", &stats.bulk)] {
-            let labels = vec![member.clone(), ("lane", lane.to_owned())];
-            let values = [
-                stats.sent,
-                stats.sent_bytes,
-                stats.received_bytes,
-                stats.dropped,
-                stats.connects,
-            ];
-            for (counter, value) in counters.iter().zip(values) {
-                counter.get_or_create(&labels).inc_by(value);
+        for (lane, stats) in [("votes", stats.votes), ("bulk", stats.bulk)] {
+            for (name, count) in [
+                ("sent_frames", stats.sent),
+                ("sent_bytes", stats.sent_bytes),
+                ("received_bytes", stats.received_bytes),
+                ("frames_lost", stats.dropped),
+                ("connects", stats.connects),
+            ] {
+                let help = format!("{} by member and lane", name.replace('_', " "));
+                metrics.counter_by(name, &help, &[member, ("lane", lane)], count);
             }
         }
     }
 
-    registry.register("peer_up", "1 while the member is connected", up);
-    for (name, counter) in names.into_iter().zip(counters) {
-        let help = format!("{} by member and lane", name.replace('_', " "));
-        registry.register(name, help, counter);
-    }
-
-    let refused = Counters::default();
-    for (reason, count) in &stats.refused {
-        let labels = vec![("reason", format!("{reason:?}").to_lowercase())];
-        refused.get_or_create(&labels).inc_by(*count);
-    }
     let help = "failed incoming peer connections, by reason";
-    registry.register("connections_refused", help, refused);
+    for (reason, count) in stats.refused {
+        let reason = format!("{reason:?}").to_lowercase();
+        metrics.counter_by("connections_refused", help, &[("reason", &reason)], count);
+    }
 }
 
 /// Registers the metrics that the overlay reports.
-fn overlay(handle: &Handle, registry: &mut Registry) {
-    let published = handle.parts.overlay.published();
-    let gauges = |label: &'static str, numbers: &[(&str, u64)]| {
-        let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
-        for (name, number) in numbers {
-            let labels = vec![(label, (*name).to_owned())];
-            family.get_or_create(&labels).set(*number);
-        }
-        family
-    };
-
-    let members = super::overlay::status(&handle.parts).members;
-    let count = |state: &Liveness| {
-        let in_state = members.iter().filter(|member| member.state == state.name());
-        (state.name(), in_state.count() as u64)
-    };
-    let states: Vec<_> = Liveness::ALL.iter().map(count).collect();
+fn overlay(parts: &Parts, metrics: &mut Metrics) {
+    let members = super::overlay::status(parts).members;
     let help = "members and observers, by their state in the overlay";
-    registry.register("overlay_members", help, gauges("state", &states));
+    for state in Liveness::ALL {
+        let state = state.name();
+        let count = members
+            .iter()
+            .filter(|member| member.state == state)
+            .count();
+        metrics.gauge_by("overlay_members", help, &[("state", state)], count as u64);
+    }
 
+    let published = parts.overlay.published();
     let help = "overlay messages, by outcome";
-    registry.register(
-        "overlay_messages",
-        help,
-        counters("what", &published.messages()),
-    );
+    for (what, count) in published.messages() {
+        metrics.counter_by("overlay_messages", help, &[("what", what)], count);
+    }
 
     let help = "counters that are specific to the overlay";
-    registry.register(
-        "overlay_counts",
-        help,
-        counters("name", &published.report.counters),
-    );
+    for &(name, count) in &published.report.counters {
+        metrics.counter_by("overlay_counts", help, &[("name", name)], count);
+    }
 
     let help = "gauges that are specific to the overlay";
-    registry.register(
-        "overlay_values",
-        help,
-        gauges("name", &published.report.gauges),
-    );
+    for &(name, value) in &published.report.gauges {
+        metrics.gauge_by("overlay_values", help, &[("name", name)], value);
+    }
 }
 
 /// Registers the counts of datagrams, by outcome and by encryption key.
-fn datagrams(handle: &Handle, registry: &mut Registry) {
-    let net = handle.parts.net.upgrade();
-    let Some(stats) = net.and_then(|net| net.datagram_stats()) else {
+fn datagrams(net: &Net, metrics: &mut Metrics) {
+    let Some(stats) = net.datagram_stats() else {
         return;
     };
 
-    let fates = stats
-        .fates
-        .iter()
-        .map(|(fate, count)| (fate.name(), *count));
     let help = "datagrams, by outcome";
-    registry.register(
-        "datagrams",
-        help,
-        counters("what", &fates.collect::<Vec<_>>()),
-    );
+    for (fate, count) in stats.fates {
+        metrics.counter_by("datagrams", help, &[("what", fate.name())], count);
+    }
 
-    let operations = Counters::default();
+    let help = "datagrams encrypted and decrypted with each key of the keyring";
     for (key, encrypted, decrypted) in stats.keys {
+        let key = key.to_string();
         for (what, count) in [("encrypted", encrypted), ("decrypted", decrypted)] {
-            let labels = vec![("key", key.to_string()), ("what", what.to_owned())];
-            operations.get_or_create(&labels).inc_by(count);
+            metrics.counter_by(
+                "keyring_operations",
+                help,
+                &[("key", &key), ("what", what)],
+                count,
+            );
         }
     }
-    let help = "datagrams encrypted and decrypted with each key of the keyring";
-    registry.register("keyring_operations", help, operations);
-}
-
-/// Returns a counter family with one series for each (name, count) pair in `numbers`. Each series
-/// has one label, whose key is `label` and whose value is the name from the pair.
-fn counters(label: &'static str, numbers: &[(&str, u64)]) -> Counters {
-    let family = Counters::default();
-    for (name, number) in numbers {
-        let labels = vec![(label, (*name).to_owned())];
-        family.get_or_create(&labels).inc_by(*number);
-    }
-    family
 }
 
 #[cfg(test)]
@@ -485,9 +503,9 @@ mod tests {
     fn what_finds_no_room_is_told_by_desk() {
         let missed = Missed::default();
         missed.newcomers.store(3, Ordering::Relaxed);
-        let mut registry = Registry::with_prefix("consortium");
-        desks(&missed, &mut registry);
-        let text = written(&registry);
+        let mut metrics = Metrics::new();
+        desks(&missed, &mut metrics);
+        let text = metrics.into_text();
         for line in [
             "consortium_servings_dropped_total{desk=\"librarian\"} 0\n",
             "consortium_servings_dropped_total{desk=\"teacher\"} 3\n",

@@ -10,7 +10,6 @@ pub(crate) mod audit_log;
 mod ballots;
 mod block_readers;
 mod bundle;
-mod current_read_metrics;
 mod custody;
 mod dry_run;
 mod event_proof;

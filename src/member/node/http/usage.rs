@@ -5,7 +5,6 @@
 //! numbers are in memory. They can be a few blocks apart.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
 
 use consortium_api::{AccountUsage, ResourceUsage, Usage};
 use consortium_blocks::quota::{Division, Resource, UNNAMED};
@@ -13,10 +12,8 @@ use consortium_blocks::{Feature, time};
 use consortium_crypto::PublicKey;
 use consortium_membership::register::Charge;
 use consortium_replica::ledger::{id_shares, ids_limit};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
+use super::metrics::Metrics;
 use crate::clock::Clock;
 use crate::handle::Parts;
 use crate::status::usage_history::DAY_US;
@@ -306,65 +303,29 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
 }
 
 /// Registers the metrics on usage. The label `member` is empty for the keys without a name.
-pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
-    type Gauges = Family<Vec<(&'static str, String)>, Gauge<u64, AtomicU64>>;
+pub(super) fn register_metrics(parts: &Parts, metrics: &mut Metrics) {
     let usage = usage(parts);
-
-    let limit = Gauges::default();
-    let free = Gauges::default();
-    let used = Gauges::default();
-    let share = Gauges::default();
-    let available = Gauges::default();
     for report in &usage.resources {
-        let resource = ("resource", report.resource.clone());
-        limit
-            .get_or_create(&vec![resource.clone()])
-            .set(report.limit);
-        free.get_or_create(&vec![resource.clone()])
-            .set(report.common_free);
+        let resource = ("resource", report.resource.as_str());
+        let help = "how much of the resource the ledger has";
+        metrics.gauge_by("usage_limit", help, &[resource], report.limit);
+        let help = "the unused part of the resource's common room";
+        metrics.gauge_by("usage_common_free", help, &[resource], report.common_free);
+
         for account in &report.accounts {
-            let name = account.member.clone().unwrap_or_default();
-            let labels = vec![resource.clone(), ("member", name)];
-            used.get_or_create(&labels).set(account.used);
-            share.get_or_create(&labels).set(account.share);
-            available.get_or_create(&labels).set(account.available);
+            let member = account.member.as_deref().unwrap_or_default();
+            let labels = [resource, ("member", member)];
+            let help = "how much of the resource the member uses";
+            metrics.gauge_by("usage_used", help, &labels, account.used);
+            let help = "how much of the resource the member may always use";
+            metrics.gauge_by("usage_share", help, &labels, account.share);
+            let help = "how much more of the resource the member could use now";
+            metrics.gauge_by("usage_available", help, &labels, account.available);
         }
     }
 
-    for (name, help, gauges) in [
-        (
-            "usage_limit",
-            "how much of the resource the ledger has",
-            limit,
-        ),
-        (
-            "usage_common_free",
-            "the unused part of the resource's common room",
-            free,
-        ),
-        (
-            "usage_used",
-            "how much of the resource the member uses",
-            used,
-        ),
-        (
-            "usage_share",
-            "how much of the resource the member may always use",
-            share,
-        ),
-        (
-            "usage_available",
-            "how much more of the resource the member could use now",
-            available,
-        ),
-    ] {
-        registry.register(name, help, gauges);
-    }
-
-    let removals = Gauge::<u64, AtomicU64>::default();
-    removals.set(usage.removals);
     let help = "removals that are being carried out over several blocks";
-    registry.register("usage_removals", help, removals);
+    metrics.gauge("usage_removals", help, usage.removals);
 }
 
 #[cfg(test)]

@@ -28,15 +28,12 @@ mod tests;
 use std::path::Path;
 
 use consortium_api::{Finding, Health, ReadyCheck};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use self::facts::{Facts, Service, Upkeep};
 use self::judge::{Check, Problem, judge};
 pub(super) use self::kinds::clock_difference_seconds;
 pub(super) use self::resources::Disk;
-use super::metrics::Labels;
+use super::metrics::Metrics;
 use crate::handle::Parts;
 
 /// Returns the checks of `/readyz`.
@@ -71,32 +68,31 @@ pub(super) fn health(parts: &Parts) -> Health {
 }
 
 /// Registers the metrics that follow from the list, and returns the report on which they are based.
-pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) -> Health {
+pub(super) fn register_metrics(parts: &Parts, metrics: &mut Metrics) -> Health {
     let assessment = Assessment::of(parts);
 
-    let passed = Family::<Labels, Gauge>::default();
+    let help = "1 if the readiness check passes";
     for check in assessment.checks {
-        let labels = vec![("check", check.name)];
-        passed.get_or_create(&labels).set(check.ok.into());
+        metrics.gauge_by(
+            "ready_check",
+            help,
+            &[("check", &check.name)],
+            check.ok.into(),
+        );
     }
-    registry.register("ready_check", "1 if the readiness check passes", passed);
 
     // Every kind has a series even while it has no problem, so that a dashboard can list them.
     let kinds = kinds::all(facts::duty_kinds(parts));
     let absent = kinds.iter().map(|kind| (kind, 0));
     let present = assessment.problems.iter().map(|problem| (&problem.kind, 1));
-    let problems = Family::<Labels, Gauge>::default();
-    let warnings = Family::<Labels, Gauge>::default();
     for (kind, count) in absent.chain(present) {
-        let mut labels = vec![("kind", kind.name.to_owned())];
+        let labels = [("kind", kind.name), ("level", kind.level.name())];
+        metrics.gauge_by("problems", "current problems, by kind", &labels, count);
         if kind.is_upkeep() {
-            warnings.get_or_create(&labels).inc_by(count);
+            let help = "problems that need the operator";
+            metrics.gauge_by("warnings", help, &labels[..1], count);
         }
-        labels.push(("level", kind.level.name().to_owned()));
-        problems.get_or_create(&labels).inc_by(count);
     }
-    registry.register("problems", "current problems, by kind", problems);
-    registry.register("warnings", "problems that need the operator", warnings);
 
     assessment.health
 }
