@@ -14,15 +14,15 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use consortium_api::Refusal;
-use consortium_application::{Application, Reader};
-use consortium_blocks::{Feature, Genesis, SignedGroup};
+use consortium_application::Application;
+use consortium_blocks::{Feature, Genesis, SignedGroup, Transaction};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_datadir::Tip;
 use consortium_datadir::store::index::Index;
 use consortium_datadir::store::proofs::Certified;
-use consortium_net::{Net, Stats};
-use consortium_replica::{Block, Executed, Overview};
+use consortium_net::Net;
+use consortium_replica::{Block, Executed, Ledger, Overview, Verdict};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
@@ -71,7 +71,7 @@ impl Counts {
 }
 
 /// The number of HTTP status classes, from 1xx to 5xx.
-pub(crate) const ANSWER_CLASSES: usize = 5;
+const ANSWER_CLASSES: usize = 5;
 
 /// The state that all handles of a member share.
 pub(crate) struct Parts {
@@ -205,17 +205,33 @@ impl Handle {
         client: PublicKey,
         sequence: u64,
     ) -> Result<Option<Executed>, Refused> {
-        self.ask_replica(|reply| ToReplica::Recall(client, sequence, reply))
+        self.ask_ledger(move |ledger| ledger.executed(&client, sequence))
             .await
     }
 
-    /// Sends the replica the message that `question` builds, and waits for the reply.
-    pub(crate) async fn ask_replica<T>(
+    /// Returns what the table of ids says about `transaction` of `client`.
+    pub(crate) async fn judge_id(
         &self,
-        question: impl FnOnce(oneshot::Sender<T>) -> ToReplica,
+        client: PublicKey,
+        transaction: Transaction,
+    ) -> Result<Option<Verdict>, Refused> {
+        let name = (client, transaction.sequence);
+        self.ask_ledger(move |ledger| ledger.recall_id(&name, &transaction))
+            .await
+    }
+
+    /// Runs `question` in a turn of the replica, and waits for its result. It must not block.
+    pub(crate) async fn ask_ledger<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&Ledger) -> T + Send + 'static,
     ) -> Result<T, Refused> {
         let (reply, answer) = oneshot::channel();
-        let sent = self.parts.to_replica.try_send(question(reply));
+        // The caller may have stopped waiting.
+        let ask = move |ledger: &Ledger| drop(reply.send(question(ledger)));
+        let sent = self
+            .parts
+            .to_replica
+            .try_send(ToReplica::Ask(Box::new(ask)));
         sent.map_err(|_| Refused::BUSY)?;
         answer.await.map_err(|_| Refused::Ending)
     }
@@ -235,11 +251,6 @@ impl Handle {
         self.parts.shared_status.newest_certified()
     }
 
-    /// Returns the application's state after the last executed block.
-    pub fn reader(&self) -> Arc<dyn Reader> {
-        self.parts.latest.get()
-    }
-
     /// Reads the block at `height` from disk.
     ///
     /// # Errors
@@ -255,10 +266,5 @@ impl Handle {
     /// Returns a channel for watching the number of transactions executed since genesis.
     pub fn executed(&self) -> watch::Receiver<u64> {
         self.parts.shared_status.executed()
-    }
-
-    /// Returns the network's counters, or `None` after shutdown.
-    pub fn net_stats(&self) -> Option<Stats> {
-        self.parts.net.upgrade().map(|net| net.stats())
     }
 }

@@ -10,19 +10,18 @@
 //! Invariant: a transaction that has already executed is not refused, even if its field has become
 //! private since. Tested by `a_retry_is_answered_after_its_field_has_become_private`.
 
-use consortium_api::{self as api, Answers, DryRunRequest, Problem};
+use consortium_api::{Answers, DryRunRequest, Problem};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_replica::Verdict;
 use futures_util::{StreamExt, stream};
 
-use super::custody;
+use super::{answers, custody};
 use crate::forgettable::{Claim, QUESTIONS_MAX};
 use crate::handle::services::Guard;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Refused;
-use crate::threads::messages::ToReplica;
 
 /// Returns the check of operations against the newest state, unless there is nothing to protect.
 fn guard(parts: &Parts) -> Option<Guard> {
@@ -115,17 +114,10 @@ pub(super) async fn refuse(
     };
 
     let refused = |transaction: &Transaction| {
-        api::Settled::Refused(api::Refused {
-            client: group.client,
-            sequence: transaction.sequence,
-            error: error.clone(),
-        })
+        answers::refused(group.client, transaction.sequence, error.clone())
     };
-    Ok(Some(Answers {
-        proof: None,
-        certificate: None,
-        transactions: transactions(handle, group).iter().map(refused).collect(),
-    }))
+    let all = transactions(handle, group).iter().map(refused).collect();
+    Ok(Some(answers::unproved(all)))
 }
 
 /// Returns nothing for a malformed group, which the verifier refuses with its own error.
@@ -144,6 +136,6 @@ async fn has_executed(
         return Ok(executed.operation == transaction.digest());
     }
 
-    let verdict = handle.ask_replica(|reply| ToReplica::JudgeId(client, transaction, reply));
-    Ok(matches!(verdict.await?, Some(Verdict::Completed(_))))
+    let verdict = handle.judge_id(client, transaction).await?;
+    Ok(matches!(verdict, Some(Verdict::Completed(_))))
 }

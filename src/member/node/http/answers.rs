@@ -68,8 +68,7 @@ fn defer_long_results(
             let handle = handle.clone();
             let executed = executed.clone();
             let load = move |parts: &Parts| {
-                let whole = parts.index.whole_result(&executed);
-                let whole = whole.map_err(|error| not_found(error.into()))?;
+                let whole = parts.index.whole_result(&executed).map_err(not_found)?;
                 Ok(responses::outcome(&whole.unwrap_or(executed.outcome)))
             };
             results.insert(position, Box::pin(async move { handle.read(load).await }));
@@ -92,11 +91,9 @@ fn signed_replies(
 
     let places = settlement.transactions.iter().enumerate();
     let unbound = places.filter(|(at, _)| !is_bound(*at));
-    let signed = |(at, (sequence, settled)): (usize, &(u64, Settled))| match settled {
-        Settled::Answered(Verdict::Executed(executed) | Verdict::Repeated(executed), _) => {
-            Some((at, reply(parts, &settlement.client, *sequence, executed)))
-        }
-        Settled::Answered(..) | Settled::Ordered(_) => None,
+    let signed = |(at, (sequence, settled)): (usize, &(u64, Settled))| {
+        let executed = group_proof::executed(settled)?;
+        Some((at, reply(parts, &settlement.client, *sequence, executed)))
     };
     unbound.filter_map(signed).collect()
 }
@@ -124,13 +121,7 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
     let is_alone = transactions.len() == 1;
     let mut busy = None;
     let settled = transactions.into_iter().map(|(sequence, settled)| {
-        let refused = |refusal: Refusal| {
-            api::Settled::Refused(api::Refused {
-                client,
-                sequence,
-                error: refusal.into(),
-            })
-        };
+        let refuse = |error| refused(client, sequence, error);
         let answer = |executed: &Executed, block| {
             let alone = if is_alone { certificate.clone() } else { None };
             let done = done(parts, client, sequence, executed, block, wait, alone);
@@ -147,31 +138,23 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
                 proofs::header_digest(&parts.index, executed.height).ok(),
             ),
             Settled::Answered(Verdict::Completed(first), _) => {
-                api::Settled::Refused(api::Refused {
-                    client,
-                    sequence,
-                    error: late_retries::without_result(first),
-                })
+                refuse(late_retries::without_result(first))
             }
-            Settled::Answered(Verdict::Conflict, _) => refused(Refusal::Conflict),
-            Settled::Answered(Verdict::PossibleRetry, _) => api::Settled::Refused(api::Refused {
-                client,
-                sequence,
-                error: super::former_keys::possible_retry(),
-            }),
-            Settled::Answered(Verdict::Expired, _) => refused(Refusal::Expired {
-                reason: "the transaction's expiry height has passed or is too far ahead".into(),
-            }),
-            Settled::Answered(Verdict::Busy, _) => api::Settled::Refused(api::Refused {
-                client,
-                sequence,
-                error: busy.get_or_insert_with(|| why_busy(parts, &client)).clone(),
-            }),
-            Settled::Answered(Verdict::NotListed, _) => api::Settled::Refused(api::Refused {
-                client,
-                sequence,
-                error: super::signers::not_listed(parts, &client),
-            }),
+            Settled::Answered(Verdict::Conflict, _) => refuse(Refusal::Conflict.into()),
+            Settled::Answered(Verdict::PossibleRetry, _) => {
+                refuse(super::former_keys::possible_retry())
+            }
+            Settled::Answered(Verdict::Expired, _) => {
+                let reason =
+                    "the transaction's expiry height has passed or is too far ahead".into();
+                refuse(Refusal::Expired { reason }.into())
+            }
+            Settled::Answered(Verdict::Busy, _) => {
+                refuse(busy.get_or_insert_with(|| why_busy(parts, &client)).clone())
+            }
+            Settled::Answered(Verdict::NotListed, _) => {
+                refuse(super::signers::not_listed(parts, &client))
+            }
         }
     });
 
@@ -179,6 +162,24 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
     Answers {
         proof: None,
         certificate,
+        transactions,
+    }
+}
+
+/// Returns the response for a transaction that was refused with `error`.
+pub(super) fn refused(client: PublicKey, sequence: u64, error: api::Problem) -> api::Settled {
+    api::Settled::Refused(api::Refused {
+        client,
+        sequence,
+        error,
+    })
+}
+
+/// Returns a response that has neither a proof nor a certificate.
+pub(super) fn unproved(transactions: Vec<api::Settled>) -> Answers {
+    Answers {
+        proof: None,
+        certificate: None,
         transactions,
     }
 }

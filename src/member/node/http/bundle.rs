@@ -1,20 +1,20 @@
 //! Submits the separately signed transactions of one request, and proves their results together.
 
-use consortium_api::{self as api, DeferredAnswers, Problem, Refusal, Wait};
+use consortium_api::{DeferredAnswers, Problem, Refusal, Wait};
 use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use futures_util::{StreamExt, stream};
 
-use super::admission;
 use super::group_proof::Origin;
 use super::host::{promise, refusal};
 use super::readiness::refuse_if_removed;
+use super::{admission, answers};
 use crate::forgettable::QUESTIONS_MAX;
 use crate::handle::Handle;
 use crate::intake::pending_replies::{Refused, Response, Settled, Settlement};
 
-/// Implements [`api::Host::submit_bundle`].
+/// Implements [`consortium_api::Host::submit_bundle`].
 pub(super) async fn submit(
     handle: &Handle,
     bundle: Vec<(u64, SignedGroup)>,
@@ -26,7 +26,7 @@ pub(super) async fn submit(
         let reason = "the bundle is empty".into();
         return Err(Refusal::Malformed { reason });
     };
-    admission::refuse_if_busy(&handle.parts, &client).map_err(refusal)?;
+    admission::refuse_if_busy(&handle.parts, &client)?;
 
     let mut responses = Vec::with_capacity(bundle.len());
     for part in bundle.chunks(at_once) {
@@ -65,11 +65,7 @@ pub(super) async fn submit(
 
     let mut deferred = handle.prove_results(origins, all, wait).await?;
     for (position, sequence, error) in rejected {
-        deferred.answers.transactions[position] = api::Settled::Refused(api::Refused {
-            client,
-            sequence,
-            error,
-        });
+        deferred.answers.transactions[position] = answers::refused(client, sequence, error);
     }
     Ok(deferred)
 }
@@ -82,7 +78,7 @@ async fn submit_part(
     wait: Wait,
 ) -> Vec<Result<Response, Problem>> {
     let to_problem = |refused: Refused| {
-        let refusal = refusal(refused);
+        let refusal = Refusal::from(refused);
         if matches!(refusal, Refusal::NotListed) {
             return super::signers::not_listed(&handle.parts, &part[0].1.client);
         }

@@ -1,7 +1,7 @@
 //! Tries a write on the newest state, as if it were the only operation of the next block.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use consortium_api::{DryRun, DryRunRequest, FailedKey, Outcome, Refusal};
 use consortium_application::Block;
@@ -10,6 +10,7 @@ use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{LimitRefusal, Register};
 
+use crate::clock::Clock;
 use crate::handle::Parts;
 
 /// How long the dry runs of one request keep their thread before other callers get a turn. Changing
@@ -49,7 +50,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     let tip = parts.shared_status.tip();
     let block = Block {
         height: reader.height().max(tip.header.height.0) + 1,
-        timestamp_us: clock_us().max(tip.header.timestamp_us + 1),
+        timestamp_us: Clock::wall().0.max(tip.header.timestamp_us + 1),
         operations: &[&operation],
         sealed: false,
     };
@@ -101,11 +102,6 @@ pub(super) fn signer(register: &Register, height: Height, text: &str) -> Result<
     found
         .map(|entry| entry.signer)
         .ok_or_else(|| invalid(unknown.into()))
-}
-
-fn clock_us() -> u64 {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH);
-    clock.map_or(0, |since| since.as_micros() as u64)
 }
 
 fn invalid(reason: String) -> Refusal {

@@ -16,6 +16,7 @@ use consortium_datadir::store::proofs::{self, LookupError};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 
+use super::block_readers::EVENTS;
 use super::group_proof::header;
 use super::retention;
 use crate::handle::{Handle, Parts};
@@ -71,7 +72,7 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
     let look = move |parts: &Parts| {
         build(parts, &sequences).map_err(|error| retention::missing_event(parts, first, error))
     };
-    handle.read_block_in_turn(look).await
+    handle.read_in_turn(&EVENTS, look).await
 }
 
 fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookupError> {

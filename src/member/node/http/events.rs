@@ -17,6 +17,7 @@ use consortium_membership::register::is_own;
 use futures_util::stream;
 use tokio::sync::watch;
 
+use super::block_readers::EVENTS;
 use super::responses::outcome;
 use super::retention;
 use crate::handle::{Handle, Parts};
@@ -98,7 +99,7 @@ impl Tail {
                 Err(error) => Err(retention::missing_event(parts, next, error)),
             };
             let advanced = if needs_block {
-                self.handle.read_block_in_turn(advance)
+                self.handle.read_in_turn(&EVENTS, advance)
             } else {
                 self.handle.read(advance)
             };

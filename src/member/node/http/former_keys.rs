@@ -15,11 +15,10 @@ use consortium_datadir::store::proofs::LookupError;
 use consortium_replica::{Completed, Verdict};
 
 use super::block_readers::TRANSACTIONS;
-use super::host::{promise, refusal};
+use super::host::promise;
 use super::readiness::refuse_if_removed;
 use super::{admission, answers, late_retries, retention, signed_operations};
 use crate::handle::{Handle, Parts};
-use crate::threads::messages::ToReplica;
 
 /// How long a key is listed at least, in block time. It may have used ids after it lost its name.
 const LISTED_US: u64 = 25 * 3_600 * 1_000_000;
@@ -31,8 +30,9 @@ pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Re
     let mut found = FormerKeys::default();
     found.name = register.signer(&key, height.next()).name();
 
-    let earlier = handle.ask_replica(|reply| ToReplica::EarlierKeys(key, reply));
-    let earlier = earlier.await.map_err(refusal)?;
+    let earlier = handle
+        .ask_ledger(move |ledger| ledger.earlier_keys(&key))
+        .await?;
     if earlier.is_empty() {
         return Ok(found);
     }
@@ -56,9 +56,11 @@ pub(super) async fn of(handle: &Handle, key: PublicKey) -> Result<FormerKeys, Re
 
 /// Returns for each of `ids` whether the ledger remembers its transaction.
 pub(super) async fn used(handle: &Handle, ids: Vec<api::IdOfKey>) -> Result<Vec<bool>, Refusal> {
-    let names = Vec::from_iter(ids.iter().map(|id| (id.client, id.sequence)));
-    let used = handle.ask_replica(|reply| ToReplica::UsedIds(names, reply));
-    used.await.map_err(refusal)
+    let used = handle.ask_ledger(move |ledger| {
+        let names = ids.iter().map(|id| (id.client, id.sequence));
+        names.map(|name| ledger.remembers(&name)).collect()
+    });
+    Ok(used.await?)
 }
 
 /// Returns whether the block at `height` may be younger than [`LISTED_US`].
@@ -136,12 +138,11 @@ async fn submit_without_proof(
     group: SignedGroup,
     wait: Wait,
 ) -> Result<Answers, Refusal> {
-    let refused = admission::refuse(handle, &group).await;
-    if let Some(answers) = refused.map_err(refusal)? {
+    if let Some(answers) = admission::refuse(handle, &group).await? {
         return Ok(answers);
     }
 
-    let mut settlement = handle.submit(group, promise(wait)).await.map_err(refusal)?;
+    let mut settlement = handle.submit(group, promise(wait)).await?;
     if answers::has_repeats(&settlement) {
         let read = move |parts: &Parts| {
             late_retries::add_first_results(parts, &mut settlement);
@@ -160,8 +161,9 @@ async fn earlier_answer(
     id: &str,
 ) -> Result<Option<Answers>, Refusal> {
     let signer = group.client;
-    let earlier = handle.ask_replica(|reply| ToReplica::EarlierKeys(signer, reply));
-    let earlier = earlier.await.map_err(refusal)?;
+    let earlier = handle
+        .ask_ledger(move |ledger| ledger.earlier_keys(&signer))
+        .await?;
     if earlier.is_empty() {
         return Ok(None);
     }
@@ -170,7 +172,7 @@ async fn earlier_answer(
     let Some(retry) = group.transactions(&bounds).into_iter().flatten().next() else {
         return Ok(None);
     };
-    if judge(handle, signer, retry.clone()).await?.is_some() {
+    if handle.judge_id(signer, retry.clone()).await?.is_some() {
         return Ok(None);
     }
 
@@ -193,7 +195,7 @@ async fn earlier_answer(
             ..retry.clone()
         };
 
-        let first = match judge(handle, former.key, attempt).await? {
+        let first = match handle.judge_id(former.key, attempt).await? {
             None => continue,
             Some(Verdict::Completed(first)) => first,
             Some(_) => return Err(Refusal::Conflict),
@@ -205,33 +207,14 @@ async fn earlier_answer(
         }
 
         let read = move |parts: &Parts| {
-            Ok(Some(Answers {
-                proof: None,
-                certificate: None,
-                transactions: vec![first_answer(parts, former.key, sequence, first)?],
-            }))
+            let answer = first_answer(parts, former.key, sequence, first)?;
+            Ok(Some(answers::unproved(vec![answer])))
         };
         return handle.read_in_turn(&TRANSACTIONS, read).await;
     }
 
-    Ok(may_lack_keys.then(|| Answers {
-        proof: None,
-        certificate: None,
-        transactions: vec![api::Settled::Refused(api::Refused {
-            client: signer,
-            sequence: retry.sequence,
-            error: FormerKeys::too_many(),
-        })],
-    }))
-}
-
-async fn judge(
-    handle: &Handle,
-    signer: PublicKey,
-    transaction: Transaction,
-) -> Result<Option<Verdict>, Refusal> {
-    let verdict = handle.ask_replica(|reply| ToReplica::JudgeId(signer, transaction, reply));
-    verdict.await.map_err(refusal)
+    let too_many = || answers::refused(signer, retry.sequence, FormerKeys::too_many());
+    Ok(may_lack_keys.then(|| answers::unproved(vec![too_many()])))
 }
 
 /// Returns the result of the `first` attempt, or only whether it succeeded if its block is gone.
@@ -242,11 +225,8 @@ fn first_answer(
     first: Completed,
 ) -> Result<api::Settled, Refusal> {
     let Ok(executed) = late_retries::first_result(parts, &(client, sequence), first.height) else {
-        return Ok(api::Settled::Refused(api::Refused {
-            client,
-            sequence,
-            error: late_retries::without_result(first),
-        }));
+        let error = late_retries::without_result(first);
+        return Ok(answers::refused(client, sequence, error));
     };
 
     if executed.operation != first.operation {

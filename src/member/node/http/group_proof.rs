@@ -115,7 +115,8 @@ fn leaves(parts: &Parts, origins: &[Origin], settlement: &Settlement) -> Vec<Lea
     leaves
 }
 
-fn executed(settled: &Settled) -> Option<&Executed> {
+/// Returns the result in `settled`, if its transaction has executed now or earlier.
+pub(super) fn executed(settled: &Settled) -> Option<&Executed> {
     match settled {
         Settled::Answered(Verdict::Executed(executed) | Verdict::Repeated(executed), _) => {
             Some(executed)

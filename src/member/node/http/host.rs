@@ -19,18 +19,17 @@ use consortium_replica::{Denied, Executed};
 use tokio::task::JoinError;
 
 use super::answers::{has_repeats, proved, transaction};
-use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
+use super::block_readers::{BlockReaders, DRY_RUNS, PAGES, TRANSACTIONS};
 use super::group_proof::Origin;
 use super::readiness::{refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
-use super::values::{certified_value, closed_problem, present_value, state_proofs};
+use super::values::{certified, closed_problem, present_value, proved_keys, proved_value};
 use super::{
     admission, former_keys, metrics, overlay, peer_warnings, queries, responses, retention,
 };
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
 use crate::intake::requests::is_small;
-use crate::threads::messages::ToReplica;
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -50,16 +49,14 @@ impl api::Host for Handle {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
             if !is_small(&group) {
-                admission::refuse_if_busy(&self.parts, &group.client).map_err(refusal)?;
+                admission::refuse_if_busy(&self.parts, &group.client)?;
             }
 
-            let refused = admission::refuse(self, &group).await;
-            if let Some(answers) = refused.map_err(refusal)? {
+            if let Some(answers) = admission::refuse(self, &group).await? {
                 return Ok(answers.into());
             }
 
-            let response = self.submit_group(group, promise(wait)).await;
-            let Response { settlement, group } = response.map_err(refusal)?;
+            let Response { settlement, group } = self.submit_group(group, promise(wait)).await?;
 
             let origins = (0..).map(|index| Origin { group, index });
             let origins = origins.take(settlement.transactions.len()).collect();
@@ -109,10 +106,8 @@ impl api::Host for Handle {
                 Some(retained) => retained,
                 // Nothing is cached before the first measurement.
                 None => {
-                    self.read(|parts| {
-                        retention::retained(parts).map_err(|error| not_found(error.into()))
-                    })
-                    .await?
+                    self.read(|parts| retention::retained(parts).map_err(not_found))
+                        .await?
                 }
             };
             Ok(status(&self.parts, retained))
@@ -174,7 +169,7 @@ impl api::Host for Handle {
         }
 
         Box::pin(async move {
-            let mut value = certified_value(self, key).await?;
+            let mut value = certified(self, move |parts| proved_value(parts, &key)).await?;
             if proving == Proving::WithViews {
                 self.add_views(&mut value.proof).await?;
             }
@@ -184,7 +179,7 @@ impl api::Host for Handle {
 
     fn proofs(&self, keys: Vec<Bytes>, with_views: bool) -> Answer<'_, api::StateProofs> {
         Box::pin(async move {
-            let mut proofs = state_proofs(self, keys).await?;
+            let mut proofs = certified(self, move |parts| proved_keys(parts, &keys)).await?;
             if with_views {
                 proofs.views = self.steps_to(&proofs.header).await?;
             }
@@ -399,8 +394,7 @@ impl Handle {
         sequence: u64,
         with_proof: bool,
     ) -> Result<api::Transaction, Refusal> {
-        let recalled = self.recall(client, sequence).await.map_err(refusal)?;
-        let executed = match recalled {
+        let executed = match self.recall(client, sequence).await? {
             Some(executed) => executed,
             None => self.look_up_id(client, sequence).await?,
         };
@@ -416,8 +410,8 @@ impl Handle {
     /// Returns the result of a transaction of which the ledger remembers only the id.
     async fn look_up_id(&self, client: PublicKey, sequence: u64) -> Result<Executed, Refusal> {
         let what = format!("transaction {sequence} of {client}");
-        let height = self.ask_replica(|reply| ToReplica::RecallId(client, sequence, reply));
-        let Some(height) = height.await.map_err(refusal)? else {
+        let height = self.ask_ledger(move |ledger| ledger.height_of_id(&(client, sequence)));
+        let Some(height) = height.await? else {
             return Err(Refusal::NotFound { what });
         };
 
@@ -460,14 +454,6 @@ impl Handle {
         })
     }
 
-    /// Like [`Handle::read`], for work that decodes a whole block to stream or prove its events.
-    pub(crate) fn read_block_in_turn<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
-    ) -> Answer<'_, T> {
-        self.read_in_turn(&EVENTS, read)
-    }
-
     /// Like [`Handle::read`], but waits for its turn in `queue`.
     pub(super) fn read_in_turn<T: Send + 'static>(
         &self,
@@ -505,29 +491,30 @@ pub(super) fn promise(wait: Wait) -> Promise {
     }
 }
 
-/// Converts a rejection by the submission queue or the replica to an API error.
-pub(super) fn refusal(refused: Refused) -> Refusal {
-    let text = refused.to_string();
-    match refused {
-        Refused::Group(_) => Refusal::Malformed { reason: text },
-        Refused::Operation { .. } => Refusal::Invalid { reason: text },
-        Refused::BadSignature => Refusal::BadSignature,
-        Refused::Denied(Denied::Busy { retry_after_ms }) => Refusal::Busy { retry_after_ms },
-        Refused::Denied(Denied::Expired { .. }) => Refusal::Expired { reason: text },
-        Refused::Denied(Denied::NotListed) => Refusal::NotListed,
-        Refused::Denied(Denied::NotReady { state }) => Refusal::NotReady {
-            state: state.into(),
-        },
-        Refused::Ending => Refusal::NotReady {
-            state: "ending".into(),
-        },
+impl From<Refused> for Refusal {
+    fn from(refused: Refused) -> Self {
+        let text = refused.to_string();
+        match refused {
+            Refused::Group(_) => Refusal::Malformed { reason: text },
+            Refused::Operation { .. } => Refusal::Invalid { reason: text },
+            Refused::BadSignature => Refusal::BadSignature,
+            Refused::Denied(Denied::Busy { retry_after_ms }) => Refusal::Busy { retry_after_ms },
+            Refused::Denied(Denied::Expired { .. }) => Refusal::Expired { reason: text },
+            Refused::Denied(Denied::NotListed) => Refusal::NotListed,
+            Refused::Denied(Denied::NotReady { state }) => Refusal::NotReady {
+                state: state.into(),
+            },
+            Refused::Ending => Refusal::NotReady {
+                state: "ending".into(),
+            },
+        }
     }
 }
 
 /// Converts a failed lookup to an API error. A storage error is logged, and its details are not
 /// sent to the client.
-pub(crate) fn not_found(error: LookupError) -> Refusal {
-    match error {
+pub(crate) fn not_found(error: impl Into<LookupError>) -> Refusal {
+    match error.into() {
         LookupError::Absent { what } => Refusal::NotFound { what },
         LookupError::Index(error) => {
             tracing::error!(%error, "the disk cannot be read");

@@ -76,21 +76,15 @@ pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<ap
     };
     let block = match height {
         Height(0) => Some(genesis),
-        height => parts
-            .index
-            .block_at(height)
-            .map_err(|error| not_found(error.into()))?,
+        height => parts.index.block_at(height).map_err(not_found)?,
     };
 
-    let missing = |error: LookupError| retention::missing_block(parts, height, error);
-    let absent = || missing(proofs::absent(format!("block {height}")));
-    let block = block.ok_or_else(absent)?;
+    let what = format!("block {height}");
+    let missing = |error| retention::missing(parts, &what, height, error);
+    let block = block.ok_or_else(|| missing(proofs::absent(what.clone())))?;
     let (count, transactions) = page_of(parts, &block, page).map_err(missing)?;
 
-    let certificate = parts
-        .index
-        .certificate_from(height)
-        .map_err(|error| not_found(error.into()))?;
+    let certificate = parts.index.certificate_from(height).map_err(not_found)?;
     let certificate = if height > Height(0) {
         certificate
     } else {

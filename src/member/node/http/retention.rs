@@ -31,7 +31,7 @@ pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
     let held = parts.index.snapshot_store().held();
     Ok(api::Checkpoints {
         checkpoints: held.iter().map(|held| entry(held)).collect(),
-        retained: retained(parts).map_err(failed)?,
+        retained: retained(parts).map_err(not_found)?,
         next: next(parts),
     })
 }
@@ -242,13 +242,8 @@ pub(crate) fn recent(parts: &Arc<Parts>) -> Option<Retained> {
     Some(last)
 }
 
-/// Returns the API error for a missing block: `Pruned` if it was pruned, and otherwise `error`.
-pub(crate) fn missing_block(parts: &Parts, height: Height, error: LookupError) -> Refusal {
-    missing(parts, &format!("block {height}"), height, error)
-}
-
-/// Does the same as [`missing_block`] for a part of a block, such as a transaction. `what`
-/// describes that part.
+/// Returns the API error for `what`, which is the block at `height` or a part of it: `Pruned` if
+/// that block was pruned, and otherwise `error`.
 pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookupError) -> Refusal {
     let lowest = lowest_block(parts).filter(|lowest| height < *lowest);
     match (error, lowest) {
@@ -285,10 +280,6 @@ pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
 /// Returns the API error for a missing event: `Pruned` if it was pruned, and otherwise `error`.
 pub(crate) fn missing_event(parts: &Parts, from: u64, error: LookupError) -> Refusal {
     pruned_event(parts, from).unwrap_or_else(|| not_found(error))
-}
-
-fn failed(error: IndexError) -> Refusal {
-    not_found(error.into())
 }
 
 #[cfg(test)]

@@ -46,20 +46,6 @@ pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Ref
     ))
 }
 
-/// Returns the value of `key` in the newest certified state, with a proof.
-pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::Value, Refusal> {
-    certified(handle, move |parts| proved_value(parts, &key)).await
-}
-
-/// Returns proofs for `keys`, in order, against the newest certified state. Stops early once the
-/// proofs exceed [`PATHS_BYTES`].
-pub(crate) async fn state_proofs(
-    handle: &Handle,
-    keys: Vec<Bytes>,
-) -> Result<api::StateProofs, Refusal> {
-    certified(handle, move |parts| proved_keys(parts, &keys)).await
-}
-
 /// Runs the closure `read`, which needs a certified state. If no state is certified yet, submits a
 /// no-op transaction to get a block certified, and then runs the closure again.
 pub(super) async fn certified<T: Send + 'static>(
@@ -131,7 +117,9 @@ pub(super) fn closed_problem(parts: &Parts, key: &[u8]) -> Option<api::Problem> 
     services.problem(member, key)
 }
 
-fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
+/// Returns proofs for `keys`, in order, against the newest certified state. Stops early once the
+/// proofs exceed [`PATHS_BYTES`].
+pub(super) fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
     let (newest, root) = parts.provable()?;
     let reader = parts.latest.get();
     let (first, later) = keys.split_first().ok_or_else(|| Refusal::Malformed {
@@ -157,7 +145,8 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
     Ok(api::StateProofs::new(first, paths))
 }
 
-fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
+/// Returns the value of `key` in the newest certified state, with a proof.
+pub(super) fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let (newest, root) = parts.provable()?;
     let path = parts.latest.get().prove(key, &root)?;
     let value = parts.application.verify(&root, key, &path);

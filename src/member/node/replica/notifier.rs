@@ -17,7 +17,6 @@ use consortium_host::anchor::Anchor;
 use consortium_host::snapshots::{CheckpointWatch, Retention};
 use consortium_replica::{Applied, Event};
 
-use super::driver::offer;
 use crate::intake::pending_replies::PendingReplies;
 use crate::status::SharedStatus;
 use crate::sync::bootstrap;
@@ -185,7 +184,8 @@ impl Notifier {
             }
             Event::Resaved(before, held) => {
                 self.notes.push(TableNote::Resaved(before, held));
-                offer(&self.checkpointer, CheckpointWork::Resaved);
+                // If the queue is full, the next pruning deletes the old snapshots.
+                self.checkpointer.try_send(CheckpointWork::Resaved).ok();
             }
             Event::Settled(before) => self.notes.push(TableNote::Settled(before)),
             Event::MakeKey(_) | Event::View(_) => {}

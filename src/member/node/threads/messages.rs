@@ -32,7 +32,7 @@
 use std::sync::Arc;
 
 use consortium_application as application;
-use consortium_blocks::{Call, Group, SignedGroup, Transaction};
+use consortium_blocks::{Call, Group, SignedGroup};
 use consortium_checkpoint::assembler::ASKS_MAX;
 use consortium_committee::{Height, MemberId, View};
 use consortium_crypto::{Digest, PublicKey, Verified};
@@ -43,14 +43,13 @@ use consortium_machine::{Input, Span};
 use consortium_membership::register::Register;
 use consortium_overlays::{Notice, UserEvent};
 use consortium_replica::hosted::Job;
-use consortium_replica::ledger::{Base, EarlierKey};
+use consortium_replica::ledger::Base;
 use consortium_replica::log_records::Name;
 use consortium_replica::{
-    Answer, Applied, Command, Consortium, Event, Execute, Executed, Execution, Message, Standing,
-    Verdict, Wanted,
+    Answer, Applied, Command, Consortium, Event, Execute, Executed, Execution, Ledger, Message,
+    Standing, Wanted,
 };
 use consortium_storage::{LogError, Position};
-use tokio::sync::oneshot;
 
 use super::unverified_vote::UnverifiedVote;
 
@@ -89,16 +88,8 @@ pub(crate) enum ToReplica {
     Computed(Job),
     /// The local database no longer needs the log files below this number.
     Prune(u64),
-    /// Requests the remembered result of a client's transaction.
-    Recall(PublicKey, u64, oneshot::Sender<Option<Executed>>),
-    /// Requests the height at which a client's transaction with an id executed.
-    RecallId(PublicKey, u64, oneshot::Sender<Option<Height>>),
-    /// Requests what the table of ids says about a transaction of this key.
-    JudgeId(PublicKey, Transaction, oneshot::Sender<Option<Verdict>>),
-    /// Requests for each key and sequence number whether the ledger remembers its transaction.
-    UsedIds(Vec<(PublicKey, u64)>, oneshot::Sender<Vec<bool>>),
-    /// Requests the keys that have had this key's name before it.
-    EarlierKeys(PublicKey, oneshot::Sender<Vec<EarlierKey>>),
+    /// Runs a quick lookup on the ledger's newest state. The function sends its own reply.
+    Ask(Box<dyn FnOnce(&Ledger) + Send>),
     /// A relayed read needs links to the committee.
     LinkCommittee,
     /// A read waits for blocks that this peer has attested.

@@ -20,7 +20,7 @@ mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
+use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Instant;
 
 use consortium_blocks::Feature;
@@ -295,28 +295,10 @@ impl Driver {
     fn on_message(&mut self, message: ToReplica) -> Result<(), LogError> {
         match message {
             ToReplica::End => unreachable!("`drain` must handle the request to stop"),
-            ToReplica::Recall(client, sequence, reply) => {
-                let known = self.replica.ledger().executed(&client, sequence);
+            ToReplica::Ask(question) => {
+                // The caller may go on to read the block of the answer from the index.
                 self.deferred.hurry();
-                // The caller may have stopped waiting.
-                reply.send(known).ok();
-            }
-            ToReplica::RecallId(client, sequence, reply) => {
-                let height = self.replica.ledger().height_of_id(&(client, sequence));
-                reply.send(height).ok();
-            }
-            ToReplica::JudgeId(client, transaction, reply) => {
-                let name = (client, transaction.sequence);
-                let verdict = self.replica.ledger().recall_id(&name, &transaction);
-                reply.send(verdict).ok();
-            }
-            ToReplica::UsedIds(names, reply) => {
-                let ledger = self.replica.ledger();
-                let used = names.iter().map(|name| ledger.remembers(name));
-                reply.send(used.collect()).ok();
-            }
-            ToReplica::EarlierKeys(key, reply) => {
-                reply.send(self.replica.ledger().earlier_keys(&key)).ok();
+                question(self.replica.ledger());
             }
             ToReplica::Command(command) => self.handle(Input::Command(command)),
             ToReplica::Executed(execution, extra_work) => {
@@ -644,13 +626,5 @@ impl Drained {
             0 => Drained::Nothing,
             _ => Drained::Some,
         }
-    }
-}
-
-/// Sends a work item to a bounded queue, and drops the item if the queue is full. Use this only for
-/// work that will be requested again.
-pub(crate) fn offer<T>(queue: &SyncSender<T>, wanted: T) {
-    match queue.try_send(wanted) {
-        Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
     }
 }
