@@ -24,7 +24,7 @@ mod tally;
 mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use consortium_api::CurrentRead;
@@ -45,8 +45,8 @@ use crate::status::confirmation::Confirmation;
 use crate::status::position::Position;
 use crate::threads::identity::MemberIdentity;
 use crate::threads::messages::ToReplica;
-use crate::threads::no_thread;
 use crate::threads::wakeup::WakingSender;
+use crate::threads::{lock, no_thread};
 
 /// The longest time for which a read or a peer's request waits.
 const WAIT: Duration = Duration::from_micros(WAIT_MAX.0);
@@ -288,8 +288,4 @@ fn is_finished(position: &Position, own: Decision, outlook: Option<Outlook>) -> 
         // Without a quorum, nobody will confirm our log either.
         Some(Outlook::Impossible) => is_decided || position.signed == Signed::Unconfirmed,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,10 +15,10 @@ use consortium_net::{Lane, Net, PeerId};
 use tokio::sync::{Notify, watch};
 
 use super::frame::{Frame, ReadId};
-use super::lock;
 use super::tally::{Outlook, Tally};
 use crate::status::SharedStatus;
 use crate::status::position::Position;
+use crate::threads::lock;
 
 /// The responses that one read expects, and those that it has not looked at yet.
 #[derive(Default)]

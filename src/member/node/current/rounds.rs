@@ -21,9 +21,10 @@ use consortium_host::current_reads::{Attesting, Decision};
 use consortium_net::Net;
 use tokio::time::{sleep, sleep_until};
 
+use super::CurrentReads;
 use super::tally::Outlook;
-use super::{CurrentReads, lock};
 use crate::status::confirmation::Confirmation;
+use crate::threads::lock;
 use crate::threads::messages::ToReplica;
 use crate::threads::wakeup::WakingSender;
 

@@ -14,7 +14,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consortium_api::{Refusal, statements};
@@ -28,6 +28,7 @@ use self::state::State;
 use crate::status::SharedStatus;
 use crate::status::report::Report;
 use crate::threads::identity::MemberIdentity;
+use crate::threads::lock;
 
 /// The pause between two rounds. It bounds the delay of a revocation, and a peer's share of work.
 const ROUND: Duration = Duration::from_millis(100);
@@ -146,8 +147,4 @@ fn running_peers(net: &Net) -> BTreeSet<PeerId> {
         presence.reach == Reach::Up && report.is_some()
     });
     peers.map(|(id, _)| id).collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,14 @@
 //! Hands the peers' answers about forgettable values to the HTTP requests that wait for them.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consortium_crypto::Digest;
 use consortium_net::PeerId;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
+
+use crate::threads::lock;
 
 /// How many questions are open at once. A peer's queue has room for their frames beside those of
 /// the fetcher and of open agreements.
@@ -47,7 +49,7 @@ impl Answers {
         let place = self.places.acquire().await.ok();
         let name = (subject, self.next_serial.fetch_add(1, Ordering::Relaxed));
         let (sender, tally) = watch::channel(Tally::new());
-        self.open().insert(name, sender);
+        lock(&self.open).insert(name, sender);
         Listener {
             tally,
             answers: self,
@@ -59,20 +61,16 @@ impl Answers {
     /// Records the answer of `peer`, and returns whether anybody waits for it.
     pub(super) fn deliver(&self, peer: PeerId, subject: Digest, has_value: bool) -> bool {
         let mut is_awaited = false;
-        for (_, sender) in self.open().range((subject, 0)..=(subject, u64::MAX)) {
+        for (_, sender) in lock(&self.open).range((subject, 0)..=(subject, u64::MAX)) {
             sender.send_modify(|tally| *tally.entry(peer).or_default() |= has_value);
             is_awaited = true;
         }
         is_awaited
     }
-
-    fn open(&self) -> MutexGuard<'_, BTreeMap<(Digest, u64), watch::Sender<Tally>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Listener<'_> {
     fn drop(&mut self) {
-        self.answers.open().remove(&self.name);
+        lock(&self.answers.open).remove(&self.name);
     }
 }

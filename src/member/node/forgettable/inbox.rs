@@ -5,7 +5,7 @@
 //! has its own limit on queued frames, so one peer cannot crowd out the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use consortium_replica::{Execute, Execution};
 use super::answers::Answers;
 use super::frame::{Claim, Frame, MARK};
 use super::holdings::Holdings;
+use crate::threads::lock;
 use crate::threads::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// A bounded queue in which each key appears at most once.
@@ -86,7 +87,7 @@ impl Inbox {
             }
         }
 
-        let mut mail = self.mail();
+        let mut mail = lock(&self.mail);
         let frames = mail.frames.entry(from).or_default();
         if frames.len() < FORGETTABLE_FRAMES_OF_ONE_MAX {
             frames.push(frame);
@@ -98,7 +99,7 @@ impl Inbox {
     /// Queues `keys`, so that the worker erases their obsolete values and fetches their missing
     /// ones.
     pub(super) fn touch(&self, keys: impl IntoIterator<Item = Bytes>) {
-        let mut mail = self.mail();
+        let mut mail = lock(&self.mail);
         for key in keys {
             mail.has_lost_keys |= !mail.keys.push(key);
         }
@@ -107,7 +108,7 @@ impl Inbox {
 
     /// Returns whether a peer waits for the worker.
     pub(super) fn has_frames(&self) -> bool {
-        !self.mail().frames.is_empty()
+        !lock(&self.mail).frames.is_empty()
     }
 
     /// Takes everything that is queued, and waits up to `limit` if there is nothing.
@@ -115,13 +116,9 @@ impl Inbox {
         let is_empty = |mail: &mut Mail| mail.keys.is_empty() && mail.frames.is_empty();
         let waited = self
             .arrived
-            .wait_timeout_while(self.mail(), limit, is_empty);
+            .wait_timeout_while(lock(&self.mail), limit, is_empty);
         let (mut mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *mail)
-    }
-
-    fn mail(&self) -> MutexGuard<'_, Mail> {
-        self.mail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A held submission is checked even if its request is dropped. Enforced by `gather`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use consortium_blocks::SignedGroup;
 use consortium_crypto::PublicKey;
@@ -20,6 +20,7 @@ use super::busy_keys::BusyKeys;
 use super::crowd::{Arrival, Crowd};
 use super::pending_replies::{Promise, Refused, Response};
 use super::submissions::{Submission, SubmissionChecker, SubmissionQueue};
+use crate::threads::lock;
 
 /// The largest small group. Hashing it takes a tenth of the time of checking its signature.
 const SMALL_BYTES_MAX: usize = 2048;
@@ -87,7 +88,7 @@ impl Requests {
     /// Fails if the pool has just had no room for `client`.
     pub(crate) fn refuse_if_busy(&self, client: &PublicKey) -> Result<(), Refused> {
         let now = Instant::now();
-        match self.state().busy_keys.retry_after_ms(client, now) {
+        match lock(&self.state).busy_keys.retry_after_ms(client, now) {
             Some(retry_after_ms) => Err(Denied::Busy { retry_after_ms }.into()),
             None => Ok(()),
         }
@@ -128,7 +129,7 @@ impl Requests {
         }
 
         let now = Instant::now();
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if let Some(retry_after_ms) = outcomes.iter().find_map(delay_asked_by_pool) {
             state.busy_keys.refused(client, retry_after_ms, now);
         } else if is_small && outcomes.iter().all(Result::is_ok) {
@@ -146,7 +147,7 @@ impl Requests {
         submissions: Vec<Submission>,
         now: Instant,
     ) -> Vec<Submission> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let deadline = match state.crowd.arrived(client, now) {
             Arrival::Stranger => return submissions,
             Arrival::Last if state.held.is_empty() => return submissions,
@@ -163,7 +164,7 @@ impl Requests {
             let requests = Arc::clone(self);
             let task = tokio::spawn(async move {
                 sleep_until(deadline).await;
-                let held = requests.state().release(Instant::now());
+                let held = lock(&requests.state).release(Instant::now());
                 requests.check(held);
             });
             task.abort_handle()
@@ -186,9 +187,5 @@ impl Requests {
         for submission in submissions {
             self.queue.submit(submission);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,10 +8,12 @@
 //! older half is dropped.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use consortium_crypto::{Check, Digest};
 use consortium_replica::Opened;
+
+use crate::threads::lock;
 
 /// The maximum number of cached signatures.
 const SIGNATURES_MAX: usize = 8192;
@@ -35,7 +37,7 @@ impl SignatureCache {
         }
 
         let mut names: Vec<Digest> = opened.checks().iter().map(Check::name).collect();
-        let state = self.state();
+        let state = lock(&self.0);
         let is_cached = |name: &Digest| state.young.contains(name) || state.old.contains(name);
 
         let mut in_order = names.iter();
@@ -46,16 +48,12 @@ impl SignatureCache {
 
     /// Adds signatures that have been verified.
     pub(crate) fn note(&self, names: impl Iterator<Item = Digest>) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         for name in names {
             if state.young.len() >= SIGNATURES_MAX / 2 {
                 state.old = std::mem::take(&mut state.young);
             }
             state.young.insert(name);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -36,6 +36,7 @@ use consortium_replica::{Command, Denied, FrameChecker, HearError, Heard, Opened
 use super::pending_replies::Refused;
 use super::signature_cache::SignatureCache;
 use crate::status::latest::Latest;
+use crate::threads::lock;
 use crate::threads::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs};
 use crate::threads::unverified_vote::UnverifiedVote;
 use crate::threads::wakeup::WakingSender;
@@ -53,14 +54,13 @@ pub(crate) struct DroppedFrames(Mutex<BTreeMap<MemberId, u64>>);
 
 impl DroppedFrames {
     fn count(&self, from: &MemberId) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.0);
         *counts.entry(*from).or_default() += 1;
     }
 
     /// Returns the count for each peer that has sent an invalid frame.
     pub(crate) fn read(&self) -> BTreeMap<MemberId, u64> {
-        let counts = self.0.lock();
-        counts.unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 }
 

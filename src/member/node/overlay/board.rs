@@ -5,13 +5,15 @@
 //! executed twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use consortium_committee::MemberId;
 use consortium_crypto::Signature;
 use consortium_machine::{Span, Time};
 use consortium_membership::{Accusation, Liveness};
 use consortium_overlays::{Offers, Overlay, OverlayReport, OverlayStats, PeerReport, UserEvent};
+
+use crate::threads::lock;
 
 /// The maximum number of retained user events. The oldest are dropped first.
 const EVENTS_MAX: usize = 512;
@@ -167,10 +169,6 @@ impl Board {
             Order::Busy
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 //!
 //! A submission is counted once, however many transactions it contains.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use consortium_api::{LatencyBucket, LatencyHistogram};
+
+use crate::threads::lock;
 
 /// The upper bounds of the buckets. They span one machine with a fast disk, members on several
 /// continents, and a change of leader.
@@ -80,18 +82,14 @@ impl CommitLatency {
         let bucket = BOUNDS_US.partition_point(|bound| *bound < latency_us);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(latency_us, Ordering::Relaxed);
-        self.periods().record(Instant::now(), latency);
+        lock(&self.periods).record(Instant::now(), latency);
     }
 
     /// Returns for how long submissions have been slow, in whole periods.
     pub(crate) fn slow_for(&self, now: Instant) -> Duration {
-        let mut periods = self.periods();
+        let mut periods = lock(&self.periods);
         periods.advance(now);
         periods.slow_for
-    }
-
-    fn periods(&self) -> MutexGuard<'_, Periods> {
-        self.periods.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the cumulative counts.

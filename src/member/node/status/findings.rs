@@ -1,9 +1,11 @@
 //! The problems that background threads have found and that need the operator.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use consortium_api::access::Gate;
+
+use crate::threads::lock;
 
 /// The current problems, each with the name of its kind in `http::problems`.
 #[derive(Debug, Default)]
@@ -23,7 +25,7 @@ impl Findings {
 
     /// Records a problem with its remedy, or with `None` that the problem is over.
     pub(crate) fn set(&self, kind: &'static str, problem: Option<String>) {
-        let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = lock(&self.recorded);
         match problem {
             Some(problem) => recorded.insert(kind, problem),
             None => recorded.remove(kind),
@@ -51,7 +53,7 @@ impl Findings {
         let gate = self.gate.get().and_then(Weak::upgrade);
         let mut all = gate.map_or_else(Vec::new, |gate| gate.warnings());
 
-        let recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorded = lock(&self.recorded);
         all.extend(recorded.clone());
         all
     }

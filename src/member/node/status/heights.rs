@@ -6,7 +6,7 @@
 //! - What a peer claims affects only that peer's own entry. Enforced by `on_mentioned`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use consortium_committee::{Height, MemberId, View, ViewId};
@@ -16,6 +16,7 @@ use consortium_net::{PeerId, Presence};
 use consortium_replica::{Command, Consortium, Heard};
 
 use super::report::Report;
+use crate::threads::lock;
 
 /// How long a member may lack a certified block before it counts as behind. A member outside the
 /// committee polls for blocks every two seconds, and its report can be two seconds old.
@@ -110,7 +111,7 @@ impl Heights {
             }
             Input::Command(command) => {
                 if let Command::Elsewhere(peer, view) = command {
-                    self.state().known.views.insert(*peer, *view);
+                    lock(&self.0).known.views.insert(*peer, *view);
                 }
             }
             Input::Timer(_) => {}
@@ -123,12 +124,12 @@ impl Heights {
             let report = Report::from_bytes(&presence.report?)?;
             Some((MemberId(peer), report.height))
         });
-        self.state().known.reported.extend(reported);
+        lock(&self.0).known.reported.extend(reported);
     }
 
     /// Records a verified certificate.
     pub(crate) fn on_certified(&self, now: Instant, height: Height) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         if height <= state.known.certified {
             return;
         }
@@ -143,20 +144,16 @@ impl Heights {
 
     /// Records that `peer` claims to have reached `height`.
     pub(crate) fn on_mentioned(&self, peer: MemberId, height: Height) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let highest = state.known.mentioned.entry(peer).or_default();
         *highest = height.max(*highest);
     }
 
     /// Returns the heights as of `now`.
     pub(crate) fn read(&self, now: Instant) -> KnownHeights {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         state.expire(now);
         state.known.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

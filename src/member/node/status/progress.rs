@@ -4,8 +4,8 @@
 //! remaining time. It also carries the request to cancel. A cancelled start stops at its next step,
 //! and leaves the disk as a crash at that point would.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use consortium_api::{Bootstrap, BootstrapStage};
@@ -13,6 +13,8 @@ use consortium_bootstrap::Stage;
 use consortium_checkpoint::{Assembler, Tally};
 use consortium_committee::Height;
 use consortium_datadir::error::NodeError;
+
+use crate::threads::lock;
 
 /// The length of a measuring window. The rate is averaged over the previous window and the elapsed
 /// part of the current one.
@@ -103,7 +105,7 @@ impl Progress {
         let State {
             mut report,
             rate_meter,
-        } = *self.state();
+        } = *lock(&self.state);
         let Some((done, of)) = report.measure() else {
             return report;
         };
@@ -153,7 +155,7 @@ impl Progress {
     }
 
     fn enter_at(&self, at: Instant, stage: BootstrapStage) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.report.stage = stage;
         let done = state.report.measure().map_or(0, |(done, _)| done);
         state.rate_meter = Rate::at(at, done);
@@ -176,7 +178,7 @@ impl Progress {
     }
 
     fn note_at(&self, at: Instant, note: impl FnOnce(&mut Bootstrap)) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let before = state.report.measure().map(|(_, of)| of);
         note(&mut state.report);
 
@@ -235,10 +237,6 @@ impl Progress {
             report.target_height = Some(top);
         });
         self.ensure_running()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,11 +11,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use consortium_application::Reader;
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
+
+use crate::threads::lock;
 
 /// The file with the samples, in a member's directory.
 const FILE: &str = "usage.json";
@@ -68,7 +70,7 @@ impl UsageHistory {
     }
 
     fn add(&self, time_us: u64, used: impl FnOnce() -> BTreeMap<String, u64>) {
-        let mut samples = self.samples();
+        let mut samples = lock(&self.samples);
         let is_recent = |sample: &Sample| sample.time_us.abs_diff(time_us) < SAMPLE_EVERY_US;
         if samples.last().is_some_and(is_recent) {
             return;
@@ -97,7 +99,7 @@ impl UsageHistory {
         now_us: u64,
         used: u64,
     ) -> Option<f64> {
-        let samples = self.samples();
+        let samples = lock(&self.samples);
         let key = key(resource, account);
         let slowest = |period_us: u64| {
             let mut end_us = now_us;
@@ -118,10 +120,6 @@ impl UsageHistory {
         let rates = PERIODS_US.into_iter().filter_map(slowest);
         rates.filter(|rate| *rate > 0.0).reduce(f64::max)
     }
-
-    fn samples(&self) -> MutexGuard<'_, Vec<Sample>> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[cfg(test)]
@@ -141,7 +139,7 @@ mod tests {
             }
             used += written(hour);
             history.add(hour * HOUR_US, || [(key("spaces", "bob"), used)].into());
-            assert!(history.samples().len() <= SAMPLES_MAX);
+            assert!(lock(&history.samples).len() <= SAMPLES_MAX);
             let growth = history.daily_growth("spaces", "bob", hour * HOUR_US, used);
             growth.map_or(0, |it| it.round() as u64)
         };
@@ -179,6 +177,6 @@ mod tests {
             history.daily_growth("spaces", "bob", 4 * DAY_US, 4),
             Some(1.0)
         );
-        assert_eq!(history.samples().len(), 3);
+        assert_eq!(lock(&history.samples).len(), 3);
     }
 }

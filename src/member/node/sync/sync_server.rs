@@ -5,7 +5,7 @@
 //! and in total. If a peer exceeds its share, its requests are delayed but not dropped. A snapshot
 //! that a new member is fetching is protected from pruning by a temporary reservation (a *lease*).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use crate::peers::outbound::{lane, send};
 use crate::peers::removal::frames::Mailbox;
 use crate::peers::removal::serve::Truncated;
 use crate::status::SharedStatus;
+use crate::threads::lock;
 use crate::threads::messages::SyncRequest;
 
 /// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
@@ -38,17 +39,13 @@ pub(crate) struct SharedLeases(Arc<Mutex<Leases>>);
 impl SharedLeases {
     /// Returns the height of the oldest snapshot that is reserved for a joining member.
     pub(crate) fn floor(&self, now: Time) -> Option<Height> {
-        self.with(|leases| leases.floor(now))
+        lock(&self.0).floor(now)
     }
 
     /// Reserves a snapshot for the joining member `who`, or renews the reservation, so that the
     /// snapshot is not deleted.
     pub(crate) fn hold(&self, now: Time, who: MemberId, taken: &Taken) {
-        self.with(|leases| leases.hold(now, who, (taken.height, taken.bytes)));
-    }
-
-    fn with<T>(&self, act: impl FnOnce(&mut Leases) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        lock(&self.0).hold(now, who, (taken.height, taken.bytes));
     }
 }
 

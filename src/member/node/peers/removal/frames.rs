@@ -5,7 +5,7 @@
 //! The network's threads fill the [`Mailbox`] and the replica's thread empties it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_blocks::codec;
@@ -15,6 +15,7 @@ use consortium_replica::{Message, Wanted};
 use serde::{Deserialize, Serialize};
 
 use super::Removal;
+use crate::threads::lock;
 use crate::threads::messages::SYNC_REQUESTS_OF_ONE_MAX;
 use crate::threads::wakeup::Wakeup;
 
@@ -85,27 +86,27 @@ impl Mailbox {
 
     /// Replaces the former members, each given with the block that ended its membership.
     pub(crate) fn set_former(&self, former: BTreeMap<MemberId, Height>) {
-        self.state().former = former;
+        lock(&self.state).former = former;
     }
 
     /// Returns the block that ended the membership of `member`, if it is a former member.
     pub(crate) fn removed_at(&self, member: &MemberId) -> Option<Height> {
-        self.state().former.get(member).copied()
+        lock(&self.state).former.get(member).copied()
     }
 
     /// Records whether this member has no erasable value left that the others may need.
     pub(crate) fn set_handed_over(&self, has_handed_over: bool) {
-        self.state().has_handed_over = has_handed_over;
+        lock(&self.state).has_handed_over = has_handed_over;
     }
 
     /// Returns whether this member may acknowledge its removal, which closes its links.
     pub(crate) fn has_handed_over(&self) -> bool {
-        self.state().has_handed_over
+        lock(&self.state).has_handed_over
     }
 
     /// Records that `from` still needs its link, because it is handing over its erasable values.
     pub(crate) fn note_handover(&self, from: MemberId) {
-        self.state().mail.handing_over.insert(from);
+        lock(&self.state).mail.handing_over.insert(from);
     }
 
     /// Consumes a frame if it comes from a former member or is about a removal. Returns `false`
@@ -114,10 +115,10 @@ impl Mailbox {
         let is_former = self.removed_at(&from).is_some();
         match Frame::from_bytes(payload) {
             Some(Frame::Notice(removal)) if !is_former => {
-                self.state().mail.notices.insert(from, removal);
+                lock(&self.state).mail.notices.insert(from, removal);
             }
             Some(Frame::Acknowledgement) if is_former => {
-                self.state().mail.acknowledged.insert(from);
+                lock(&self.state).mail.acknowledged.insert(from);
             }
             Some(Frame::Notice(_) | Frame::Acknowledgement) => return true,
             None if !is_former => return false,
@@ -125,7 +126,7 @@ impl Mailbox {
                 let Some(wanted) = request(payload) else {
                     return true;
                 };
-                let mut state = self.state();
+                let mut state = lock(&self.state);
                 let waiting = state.mail.requests.entry(from).or_default();
                 if waiting.len() < SYNC_REQUESTS_OF_ONE_MAX {
                     waiting.push(wanted);
@@ -139,11 +140,7 @@ impl Mailbox {
 
     /// Empties the mailbox.
     pub(crate) fn take(&self) -> Mail {
-        std::mem::take(&mut self.state().mail)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut lock(&self.state).mail)
     }
 }
 
