@@ -104,7 +104,7 @@ impl CurrentReads {
     pub(crate) fn new(who: &MemberIdentity, status: &Arc<SharedStatus>) -> Arc<Self> {
         Arc::new(Self {
             me: who.me,
-            signer: StatementSigner::new(&who.identity, &who.genesis.chain()),
+            signer: StatementSigner::new(&who.identity, &who.chain),
             status: Arc::clone(status),
             inboxes: Inboxes::default(),
             requests: Mutex::default(),

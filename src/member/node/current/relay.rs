@@ -49,7 +49,8 @@ impl Inboxes {
 
 /// One relayed read.
 pub(super) struct Relay<'a> {
-    registration: Registration<'a>,
+    inboxes: &'a Inboxes,
+    id: ReadId,
     arrived: Arc<Notify>,
     net: Arc<Net>,
     links: watch::Receiver<()>,
@@ -59,19 +60,8 @@ pub(super) struct Relay<'a> {
     tally: Tally,
 }
 
-/// Closes a read's inbox when it is dropped, also if the client has gone away.
-struct Registration<'a> {
-    inboxes: &'a Inboxes,
-    id: ReadId,
-}
-
-impl Registration<'_> {
-    fn with_inbox<T>(&self, work: impl FnOnce(&mut Inbox) -> T) -> T {
-        work(lock(&self.inboxes.open).entry(self.id).or_default())
-    }
-}
-
-impl Drop for Registration<'_> {
+/// Closes the read's inbox, also if the client has gone away.
+impl Drop for Relay<'_> {
     fn drop(&mut self) {
         lock(&self.inboxes.open).remove(&self.id);
     }
@@ -88,11 +78,12 @@ impl<'a> Relay<'a> {
     ) -> Self {
         let number = inboxes.next_number.fetch_add(1, Ordering::Relaxed);
         let id = ReadId { nonce, number };
-        let registration = Registration { inboxes, id };
+        let arrived = Arc::clone(&lock(&inboxes.open).entry(id).or_default().arrived);
 
         Self {
-            arrived: registration.with_inbox(|inbox| Arc::clone(&inbox.arrived)),
-            registration,
+            inboxes,
+            id,
+            arrived,
             links: net.presence_changes(),
             net,
             view,
@@ -109,7 +100,7 @@ impl<'a> Relay<'a> {
         own: Decision,
     ) -> Outlook {
         let take = |inbox: &mut Inbox| std::mem::take(&mut inbox.responses);
-        for (from, text) in self.registration.with_inbox(take) {
+        for (from, text) in self.with_inbox(take) {
             self.tally.on_response(from, text, self.view.chain());
         }
 
@@ -133,16 +124,19 @@ impl<'a> Relay<'a> {
         outlook
     }
 
+    fn with_inbox<T>(&self, work: impl FnOnce(&mut Inbox) -> T) -> T {
+        work(lock(&self.inboxes.open).entry(self.id).or_default())
+    }
+
     fn ask(&mut self) {
         let peers = self.tally.take_unasked();
         if peers.is_empty() {
             return;
         }
 
-        let registration = &self.registration;
-        registration.with_inbox(|inbox| inbox.awaited.extend(&peers));
+        self.with_inbox(|inbox| inbox.awaited.extend(&peers));
         let peers: Vec<PeerId> = peers.iter().map(|peer| peer.0).collect();
-        let request = Frame::Request(registration.id).to_bytes();
+        let request = Frame::Request(self.id).to_bytes();
         let _took = self.net.broadcast(&peers, Lane::Votes, request);
     }
 
@@ -161,6 +155,6 @@ impl<'a> Relay<'a> {
 
     /// Returns the peers' attestations that count with a proof of the state at `position`.
     pub(super) fn finish(self, position: &Position) -> Vec<String> {
-        self.tally.into_attestations(&self.view, position.certified)
+        self.tally.attestations(&self.view, position.certified)
     }
 }

@@ -163,14 +163,14 @@ impl Tally {
     }
 
     /// Returns the peers' attestations that a client can count with a proof at `certified`.
-    pub(super) fn into_attestations(self, view: &View, certified: Height) -> Vec<String> {
+    pub(super) fn attestations(&self, view: &View, certified: Height) -> Vec<String> {
         let mut attestations = Vec::new();
-        for (peer, progress) in self.peers {
+        for (peer, progress) in &self.peers {
             if let Progress::Attested(attested, text) = progress
-                && view.seat_of(&peer).is_some()
-                && is_covered(attested, view, certified)
+                && view.seat_of(peer).is_some()
+                && is_covered(*attested, view, certified)
             {
-                attestations.push(text);
+                attestations.push(text.clone());
             }
         }
         attestations

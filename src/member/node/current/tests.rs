@@ -221,7 +221,7 @@ fn a_faulty_peer_neither_counts_nor_delays_a_quorum_of_others() {
 
         committee.attests(3, 4);
         assert_eq!(committee.outlook(5), Outlook::Quorum, "{lie:?}");
-        let listed = committee.tally.into_attestations(&sample.view, Height(5));
+        let listed = committee.tally.attestations(&sample.view, Height(5));
         assert_eq!(listed.len(), 2, "{lie:?}");
     }
 }

@@ -68,7 +68,7 @@ impl State {
     /// Reads the file. If it is missing or damaged, the peers supply the statements again.
     pub(super) fn load(dir: &Path, who: &MemberIdentity) -> Self {
         let path = dir.join(STATEMENTS_FILE);
-        let chain = who.genesis.chain();
+        let chain = who.chain;
         let json = std::fs::read(&path).unwrap_or_default();
         let texts: Vec<String> = serde_json::from_slice(&json).unwrap_or_default();
 

@@ -23,11 +23,11 @@ pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How many times all peers are asked for a value. After that, it is set aside until
 /// [`Fetcher::resume`].
-pub(super) const ROUNDS_MAX: u32 = 7;
+const ROUNDS_MAX: u32 = 7;
 /// After this many rounds without success, which take some seconds, a value is not merely late.
 const ROUNDS_UNTIL_OVERDUE: u32 = 3;
 /// The maximum number of values that are set aside. Only a scan of all keys finds further ones.
-pub(super) const SET_ASIDE_MAX: usize = SOUGHT_MAX / 2;
+const SET_ASIDE_MAX: usize = SOUGHT_MAX / 2;
 
 /// A version of a key whose value this member does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]

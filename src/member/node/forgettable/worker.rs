@@ -106,7 +106,7 @@ struct Running {
     has_lost_keys: bool,
     /// Whether a disk operation has failed since the last scan of all keys started.
     has_failed: bool,
-    peers: Vec<PeerId>,
+
     /// The peers that are connected, or were until neither end needed the link any more.
     met: BTreeSet<PeerId>,
     /// The bytes charged to each peer in the second that started at `served_since`.
@@ -143,7 +143,7 @@ impl Worker {
             resumed: Instant::now(),
             has_lost_keys: true,
             has_failed: false,
-            peers: Vec::new(),
+
             met: BTreeSet::new(),
             served_bytes: BTreeMap::new(),
             served_since: Instant::now(),
@@ -529,7 +529,6 @@ impl Running {
 
         self.met = &self.met & &net.unlinked();
         self.met.extend(&peers);
-        self.peers = peers;
 
         if self.worker.shared_status.behind().is_some() {
             return;
@@ -537,7 +536,7 @@ impl Running {
 
         let is_needed = |lacking: &Lacking| is_lacking(holdings, lacking);
         let now = Instant::now();
-        for (peer, lacking) in self.fetcher.questions(now, &self.peers, is_needed) {
+        for (peer, lacking) in self.fetcher.questions(now, &peers, is_needed) {
             let frame = Frame::Want(lacking.digest, lacking.key);
             net.send(peer, Lane::Bulk, frame.to_bytes());
         }

@@ -31,7 +31,7 @@ pub(super) fn accept(parts: &Parts, signed: &SignedJobReport) -> Result<(), Refu
             "only this member and its named clients can report jobs",
         ));
     }
-    if !signed.is_authentic(&parts.who.genesis.chain()) {
+    if !signed.is_authentic(&parts.who.chain) {
         return Err(Refusal::BadSignature);
     }
 

@@ -133,11 +133,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     let published = parts.overlay.published();
     let event = UserEvent::new(order.time_us, order.name.clone(), order.text.clone());
     let event = event.map_err(|error| invalid(error.to_string()))?;
-    if !event.is_ordered(
-        &who.genesis.chain(),
-        &who.identity.public(),
-        &order.signature,
-    ) {
+    if !event.is_ordered(&who.chain, &who.identity.public(), &order.signature) {
         return Err(Refusal::BadSignature);
     }
 

@@ -72,7 +72,7 @@ pub(crate) fn value(key: &[u8], value: Option<&[u8]>, height: Height) -> Value {
 pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, Refusal> {
     let genesis = Block {
         header: parts.who.genesis.header(),
-        body: Body::Genesis(parts.who.genesis.chain()),
+        body: Body::Genesis(parts.who.chain),
     };
     let block = match height {
         Height(0) => Some(genesis),

@@ -114,8 +114,7 @@ pub(super) fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refu
         })?,
     };
 
-    let [a, b, c, d, e, f, g, h, ..] = bytes;
-    Ok(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
+    Ok(u64::from_le_bytes(bytes.as_chunks().0[0]))
 }
 
 #[cfg(test)]

@@ -97,7 +97,7 @@ fn nothing(handle: &Handle) -> SignedGroup {
     let height = handle.parts.shared_status.tip().header.height;
     // A successor rejects the sequence numbers that this identity used on the earlier ledger, so
     // they depend on the chain. Other transactions use random ones, so a collision is unlikely.
-    let first = u64::from_le_bytes(who.genesis.chain().0.as_chunks().0[0]);
+    let first = u64::from_le_bytes(who.chain.0.as_chunks().0[0]);
 
     let transaction = Transaction {
         sequence: first.wrapping_add(height.0),
@@ -108,7 +108,7 @@ fn nothing(handle: &Handle) -> SignedGroup {
             .to_bytes()
             .into(),
     };
-    SignedGroup::sign(&who.genesis.chain(), &who.identity, &[transaction])
+    SignedGroup::sign(&who.chain, &who.identity, &[transaction])
 }
 
 /// Returns the error for a read of `key`, if that key has left the state for an archive.

@@ -25,7 +25,7 @@ use consortium_replica::{Answer, Applied, Denied, Verdict};
 use tokio::sync::oneshot;
 
 /// The maximum number of waiting submissions. Further ones are rejected as busy.
-pub(crate) const PENDING_REPLIES_MAX: usize = 65_536;
+const PENDING_REPLIES_MAX: usize = 65_536;
 
 /// The stage that a submission must reach before it is answered. Each implies the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -47,9 +47,12 @@ pub fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
 
 /// Returns the overlay's persistent state, if it can be read.
 pub(super) fn read_kept(dir: &Path) -> Option<Bytes> {
-    read(&dir.join(KEPT_FILE), KEPT_BYTES_MAX)
-        .ok()
-        .map(Bytes::from)
+    let file = File::open(dir.join(KEPT_FILE)).ok()?;
+    let mut bytes = Vec::new();
+    file.take(KEPT_BYTES_MAX as u64)
+        .read_to_end(&mut bytes)
+        .ok()?;
+    Some(bytes.into())
 }
 
 /// Replaces the overlay's persistent state. Fails if it is too large or cannot be written.
@@ -59,14 +62,6 @@ pub(super) fn write_kept(dir: &Path, bytes: &[u8]) -> io::Result<()> {
     } else {
         Err(io::ErrorKind::FileTooLarge.into())
     }
-}
-
-fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(most as u64)
-        .read_to_end(&mut bytes)?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

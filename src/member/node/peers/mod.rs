@@ -188,7 +188,12 @@ impl Peers {
                 .founders
                 .iter()
                 .find(|founder| is_member(&founder.identity))?;
-            return Some(self.peer(founder.identity, &founder.name, &founder.address));
+            return Some(member_peer(
+                &self.neighbours,
+                founder.identity,
+                &founder.name,
+                &founder.address,
+            ));
         }
 
         let Body::Reconfiguration(body) = archive.block(opening)?.body else {
@@ -198,7 +203,12 @@ impl Peers {
             .members
             .iter()
             .find(|listed| is_member(&listed.identity))?;
-        Some(self.peer(listed.identity, &listed.name, &listed.address))
+        Some(member_peer(
+            &self.neighbours,
+            listed.identity,
+            &listed.name,
+            &listed.address,
+        ))
     }
 
     /// Replaces the contacts, whose addresses take precedence over those in `register`.
@@ -328,21 +338,29 @@ impl Peers {
     /// Returns the members in the ledger's membership list and the observers in the settings.
     fn of(&self, register: &Register) -> Vec<Peer> {
         let members = register.members().filter(|(id, _)| is_member(register, id));
-        let members =
-            members.map(|(_, member)| self.peer(member.identity, &member.name, &member.address));
-        let observers = self.neighbours.observers.iter().map(|observer| Peer {
-            id: MemberId::of(&observer.key).0,
-            key: observer.key,
-            address: observer.address.clone(),
+        let members = members.map(|(_, member)| {
+            member_peer(
+                &self.neighbours,
+                member.identity,
+                &member.name,
+                &member.address,
+            )
         });
+        let observers = observer_peers(&self.neighbours);
 
         // A member must not outlast its removal by having listed itself.
         let contacts = self
             .contacts
             .iter()
             .filter(|contact| Removal::find(register, &contact.id()).is_none());
-        let contacts =
-            contacts.map(|contact| self.peer(contact.identity, &contact.name, &contact.address));
+        let contacts = contacts.map(|contact| {
+            member_peer(
+                &self.neighbours,
+                contact.identity,
+                &contact.name,
+                &contact.address,
+            )
+        });
 
         // If a peer is listed several times, the first address wins.
         let mut seen = BTreeSet::from([self.me.0]);
@@ -351,21 +369,34 @@ impl Peers {
         peers
     }
 
-    /// Builds the peer entry for a member. If the settings override the member's address, the entry
-    /// uses the address from the settings.
-    fn peer(&self, key: PublicKey, name: &str, address: &str) -> Peer {
-        let id = MemberId::of(&key);
-        let address = self.neighbours.address_of(&id, name, address).to_owned();
-        Peer {
-            id: id.0,
-            key,
-            address,
-        }
-    }
-
     /// Returns the observers in the settings.
     pub(crate) fn observers(&self) -> Vec<MemberId> {
         let keys = self.neighbours.observers.iter();
         keys.map(|observer| MemberId::of(&observer.key)).collect()
     }
+}
+
+/// Builds the peer entry for a member. An address in the settings overrides the member's own.
+pub(crate) fn member_peer(
+    neighbours: &Neighbours,
+    key: PublicKey,
+    name: &str,
+    address: &str,
+) -> Peer {
+    let id = MemberId::of(&key);
+    let address = neighbours.address_of(&id, name, address).to_owned();
+    Peer {
+        id: id.0,
+        key,
+        address,
+    }
+}
+
+/// Returns the peer entries for the observers in the settings.
+pub(crate) fn observer_peers(neighbours: &Neighbours) -> impl Iterator<Item = Peer> {
+    neighbours.observers.iter().map(|observer| Peer {
+        id: MemberId::of(&observer.key).0,
+        key: observer.key,
+        address: observer.address.clone(),
+    })
 }

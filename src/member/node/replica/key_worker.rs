@@ -63,7 +63,7 @@ impl KeyWorker {
             rotator,
             idle_blocks,
             identity: who.identity.clone(),
-            chain: who.genesis.chain(),
+            chain: who.chain,
             checks,
             // A long expiry is harmless, because the ledger simply rejects a contribution that
             // arrives too late.

@@ -20,7 +20,6 @@ use crate::intake::verifier::Checks;
 use crate::peers::outbound::{lane, send};
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
-use crate::sync::sync_server::SyncQueue;
 use crate::threads::messages::{ApplicationWork, BlockRequest, KeyWork, SyncRequest};
 
 /// A message for at most this many members is written to their sockets during the turn. More writes
@@ -96,11 +95,11 @@ impl OutputPorts {
 
     /// Passes a peer's request to a thread that serves it from disk.
     pub(super) fn serve(&mut self, member: MemberId, sync_request: SyncRequest) {
-        let request_sender = match sync_request.sync_queue() {
-            SyncQueue::Members => &self.members,
-            SyncQueue::Newcomers => &self.newcomers,
-        };
-        request_sender.offer(member, sync_request);
+        if sync_request.is_from_newcomer() {
+            self.newcomers.offer(member, sync_request);
+        } else {
+            self.members.offer(member, sync_request);
+        }
     }
 
     /// Passes work to the `keys` thread.

@@ -32,7 +32,7 @@ impl OwnTransaction {
         rest_blocks: u64,
     ) -> Self {
         Self {
-            chain: who.genesis.chain(),
+            chain: who.chain,
             identity: who.identity.clone(),
             submission_queue,
             attempts: Attempts::new(&who.genesis.parameters, rest_blocks),
@@ -70,10 +70,10 @@ impl OwnTransaction {
         expiry: Height,
         operation: Bytes,
     ) -> bool {
-        let Ok([a, b, c, d, e, f, g, h, ..]) = keys::entropy() else {
+        let Ok(random) = keys::entropy() else {
             return false;
         };
-        let sequence = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        let sequence = u64::from_le_bytes(random.as_chunks().0[0]);
         let mut transaction = self.attempts.begin(height, sequence, operation);
         transaction.expiry = transaction.expiry.min(expiry);
 

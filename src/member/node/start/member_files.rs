@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use consortium_application::{Plugin, Registry, newest_rules};
 use consortium_blocks::Genesis;
 use consortium_committee::{MemberId, View};
-use consortium_crypto::{SecretKey, Verifier};
+use consortium_crypto::Verifier;
 use consortium_datadir::config::Config;
 use consortium_datadir::contacts::has_joined;
 use consortium_datadir::error::{NodeError, Unusable};
@@ -63,14 +63,11 @@ impl Options {
 /// The result of every check that needs no lock and changes no file. `start` and `config check`
 /// share it, so that they reject the same directories.
 pub(crate) struct Validated {
-    genesis: Genesis,
+    who: MemberIdentity,
     carried: Option<PredecessorState>,
     view: View,
     plugin: &'static Plugin,
     providers: Providers,
-    identity: SecretKey,
-    client: Option<SecretKey>,
-    me: MemberId,
     /// The id that the data directory must have.
     store: StoreId,
     has_voted: bool,
@@ -124,15 +121,20 @@ impl Validated {
             })?,
         };
 
-        let valid = Self {
+        let who = MemberIdentity {
+            chain: genesis.chain(),
+            name: name_of(&genesis, &me, &options.config),
             genesis,
+            identity,
+            me,
+            client,
+        };
+        let valid = Self {
+            who,
             carried,
             view,
             plugin,
             providers,
-            identity,
-            client,
-            me,
             store,
             has_voted,
         };
@@ -160,7 +162,7 @@ impl Validated {
         }
 
         let supported = newest_rules(&*(self.plugin.make)());
-        Fence::open(data, self.genesis.rules(), supported)
+        Fence::open(data, self.who.genesis.rules(), supported)
     }
 
     /// Checks that the first block in the log belongs to the chain of the genesis file.
@@ -175,7 +177,7 @@ impl Validated {
         read.ok(); // Only recovery knows whether the member still needs an unreadable file.
 
         let dir = data.into();
-        let expected = self.genesis.chain();
+        let expected = self.who.chain;
         match chain.filter(|found| *found != expected) {
             Some(found) => Err(Unusable::OtherChain {
                 dir,
@@ -193,15 +195,15 @@ impl Validated {
             &options.dir.join(&config.data).join("tables"),
             &config.tables,
         )?;
-        let committee_engine = &self.genesis.parameters.committee_engine;
+        let committee_engine = &self.who.genesis.parameters.committee_engine;
         check_committee_engine(committee_engine).map_err(NodeError::Plug)?;
 
-        let replica = unseeded_replica(&self.genesis, &self.identity, config);
+        let replica = unseeded_replica(&self.who, config);
         if let Some(made) = NewcomerOverlay::new(&replica).map_err(NodeError::Plug)? {
             overlay::prepare(&options.dir, config, made.overlay())?;
         }
 
-        let founders = self.genesis.founders.len();
+        let founders = self.who.genesis.founders.len();
         // Reserve descriptors for observers if possible, but start without them otherwise.
         make_room(founders + config.neighbours.observers.len()).or_else(|_| make_room(founders))
     }
@@ -213,12 +215,12 @@ pub(crate) fn is_empty_dir(folder: &Path) -> bool {
 }
 
 /// Returns the replica's options with a fixed seed, which is enough to check its plug-ins.
-fn unseeded_replica(genesis: &Genesis, identity: &SecretKey, config: &Config) -> ReplicaOptions {
+fn unseeded_replica(who: &MemberIdentity, config: &Config) -> ReplicaOptions {
     ReplicaOptions {
-        me: MemberId::of(&identity.public()),
-        genesis: genesis.clone(),
+        me: who.me,
+        genesis: who.genesis.clone(),
         verifier: Verifier::ed25519(),
-        identity: identity.clone(),
+        identity: who.identity.clone(),
         overlay: config.neighbours.overlay.clone(),
         seed: [0; 32],
         first_counter: 0,
@@ -230,16 +232,13 @@ fn unseeded_replica(genesis: &Genesis, identity: &SecretKey, config: &Config) ->
 
 /// The checked files from which a member starts.
 pub(crate) struct MemberFiles {
-    pub(crate) genesis: Genesis,
+    pub(crate) who: MemberIdentity,
     /// The inherited initial state, if this ledger continues an earlier one.
     pub(super) carried: Option<PredecessorState>,
     view: View,
     pub(super) plugin: &'static Plugin,
     pub(super) providers: Providers,
-    pub(crate) identity: SecretKey,
-    /// The key that signs callers' operations, if `signs_operations` is set.
-    client: Option<SecretKey>,
-    pub(crate) me: MemberId,
+
     pub(super) store: Store,
     pub(super) fence: Fence,
     pub(crate) keys: SeatKeys,
@@ -266,15 +265,13 @@ impl MemberFiles {
         Ok(Self {
             // Another process may have changed the directory before we locked it.
             fence: valid.check_store(&data, store.id())?,
-            genesis: valid.genesis,
+            keys: SeatKeys::open(dir, valid.who.me, store.id())?,
+            who: valid.who,
             carried: valid.carried,
             view: valid.view,
             plugin: valid.plugin,
             providers: valid.providers,
-            identity: valid.identity,
-            client: valid.client,
-            me: valid.me,
-            keys: SeatKeys::open(dir, valid.me, store.id())?,
+
             store,
             has_voted: valid.has_voted,
         })
@@ -291,7 +288,7 @@ impl MemberFiles {
         ReplicaOptions {
             seed,
             first_counter,
-            ..unseeded_replica(&self.genesis, &self.identity, config)
+            ..unseeded_replica(&self.who, config)
         }
     }
 
@@ -307,7 +304,7 @@ impl MemberFiles {
 
         let opening = Opening {
             store: &self.store,
-            genesis: &self.genesis,
+            genesis: &self.who.genesis,
             view: &self.view,
             tables: (
                 &config.tables,
@@ -330,18 +327,6 @@ impl MemberFiles {
             return Err(Unusable::Wiped { dir }.into());
         }
         Ok(recovered)
-    }
-
-    /// Returns the identity that the member's handles use.
-    pub(crate) fn who(&self, config: &Config) -> MemberIdentity {
-        MemberIdentity {
-            chain: self.genesis.chain(),
-            genesis: self.genesis.clone(),
-            identity: self.identity.clone(),
-            me: self.me,
-            name: name_of(&self.genesis, &self.me, config),
-            client: self.client.clone(),
-        }
     }
 }
 

@@ -55,7 +55,6 @@ use super::status::SharedStatus;
 use super::sync::bootstrap::{self, Setup};
 use crate::status::progress::Progress;
 use crate::threads::messages::ToReplica;
-use crate::threads::wakeup::WakingSender;
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
@@ -64,7 +63,7 @@ const FAREWELL_MAX: Duration = Duration::from_secs(2);
 pub struct Node {
     pub(crate) handle: Handle,
     pub(crate) net: Arc<Net>,
-    to_replica: WakingSender<ToReplica>,
+
     /// This channel closes once the gossip message that announces our shutdown has been queued. It
     /// is `None` if the gossip protocol sends no such message.
     farewell: Option<Mutex<Receiver<()>>>,
@@ -95,7 +94,12 @@ impl Node {
         consortium_replica::set_hash_secret(keys::entropy().map_err(no_entropy)?);
 
         let mut files = MemberFiles::open(&options)?;
-        selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
+        selftest::try_timing(
+            &options.dir,
+            &options.config,
+            &files.who.genesis,
+            &files.who.me,
+        )?;
         progress.ensure_running()?;
 
         let prefetched = catch_up(&files, &options, progress)?;
@@ -166,7 +170,8 @@ impl Node {
     /// [`NodeError::Program`] if that was a panic of the application.
     pub fn shutdown(self) -> Result<(), NodeError> {
         self.shared_status.end();
-        self.to_replica.send(ToReplica::End).ok(); // the replica may already have stopped
+        let to_replica = &self.handle.parts.to_replica;
+        to_replica.send(ToReplica::End).ok(); // the replica may already have stopped
 
         if let Some(Ok(farewell)) = self.farewell.map(Mutex::into_inner) {
             farewell.recv_timeout(FAREWELL_MAX).ok(); // otherwise peers think that we crashed
@@ -277,10 +282,10 @@ fn catch_up(
 
     bootstrap::run(Setup {
         data,
-        genesis: &files.genesis,
-        identity: &files.identity,
+        genesis: &files.who.genesis,
+        identity: &files.who.identity,
         own: files.keys.publics(),
-        contacts: Contacts::load(&options.dir, &files.genesis.chain()),
+        contacts: Contacts::load(&options.dir, &files.who.chain),
         neighbours: &options.config.neighbours,
         resources: &options.config.resources,
         pin: options.config.pin,

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use consortium_committee::MemberId;
-use consortium_datadir::config::Config;
 use consortium_datadir::error::{NodeError, no_entropy};
 use consortium_datadir::keys;
 use consortium_net::{self as net, Net};
 use consortium_replica::Command;
 
-use super::member_files::{MemberFiles, Options};
+use super::member_files::Options;
 use super::shared::Shared;
 use crate::current::CurrentReads;
 use crate::directory::Directory;
@@ -17,6 +16,7 @@ use crate::forgettable::{self, Holdings};
 use crate::intake::verifier::IntakeThreads;
 use crate::peers::Peers;
 use crate::peers::removal::frames::Mailbox;
+use crate::threads::identity::MemberIdentity;
 use crate::threads::messages::ToReplica;
 use crate::threads::wakeup::WakingSender;
 
@@ -45,22 +45,21 @@ impl FrameRouter {
     }
 
     fn route(&self, frame: net::Inbound) {
-        if forgettable::is_handover(&frame.payload) {
-            self.mailbox.note_handover(MemberId(frame.from));
-        } else if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
+        let from = MemberId(frame.from);
+        let payload = &frame.payload;
+        if forgettable::is_handover(payload) {
+            self.mailbox.note_handover(from);
+        } else if self.mailbox.intercept(from, payload) {
             return;
         }
-        if self.directory.on_frame(frame.from, &frame.payload) {
-            return;
-        }
-        if self
-            .current_reads
-            .on_frame(MemberId(frame.from), &frame.payload)
+
+        if self.directory.on_frame(frame.from, payload)
+            || self.current_reads.on_frame(from, payload)
         {
             return;
         }
         if let Some(holdings) = &self.holdings
-            && holdings.inbox.on_frame(frame.from, &frame.payload)
+            && holdings.inbox.on_frame(frame.from, payload)
         {
             return;
         }
@@ -71,29 +70,29 @@ impl FrameRouter {
 
 /// Starts the network. Frames go to `router`, and connection events go to the replica.
 pub(super) fn start(
-    files: &MemberFiles,
+    who: &MemberIdentity,
     options: Options,
     overlay: net::OverlayOptions,
     peers: &Peers,
     router: FrameRouter,
     to_replica: &WakingSender<ToReplica>,
 ) -> Result<Net, NodeError> {
-    let Config { listen_p2p, .. } = options.config;
+    let listen_p2p = options.config.listen_p2p;
     let listen = options
         .p2p
         .map_or(net::Listen::Address(listen_p2p), net::Listen::Bound);
-    let [a, b, c, d, e, f, g, h, ..] = keys::entropy().map_err(no_entropy)?;
+    let random = keys::entropy().map_err(no_entropy)?;
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
     let options = net::Options {
-        identity: files.identity.clone(),
-        chain: files.genesis.chain(),
+        identity: who.identity.clone(),
+        chain: who.chain,
         listen,
         peers: peers.full(),
         limits: net::Limits {
             threads: (processors / 2).clamp(1, NET_THREADS_MAX),
             ..net::Limits::default()
         },
-        seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+        seed: u64::from_le_bytes(random.as_chunks().0[0]),
     };
 
     let to_replica = to_replica.clone();

@@ -80,7 +80,7 @@ impl Shared {
         index: Arc<Index>,
         clock: Clock,
     ) -> Self {
-        let who = files.who(&options.config);
+        let who = files.who.clone();
         let data = files.store.dir().to_path_buf();
 
         let validator = (files.plugin.make)();
@@ -127,18 +127,13 @@ impl Shared {
     }
 
     /// Returns the handle through which the HTTP API and other callers use this state.
-    pub(super) fn into_handle(
-        self,
-        senders: &Senders,
-        counts: Counts,
-        disk_free_min_mib: u32,
-    ) -> Handle {
+    pub(super) fn into_handle(self, senders: &Senders, counts: Counts) -> Handle {
         let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
         Handle::new(Parts {
             who: self.who,
             data: self.data,
             dir: self.dir,
-            disk_free_min_mib,
+            disk_free_min_mib: self.config.disk_free_min_mib,
             requests: Arc::clone(&senders.requests),
             to_replica: senders.to_replica.clone(),
             index: self.index,

@@ -7,7 +7,7 @@
 //!
 //! This is part of the library because code outside it cannot create a verified submission.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +26,7 @@ use consortium_replica::{Applied, Command, Consortium, Event, Record, Timer, log
 use consortium_storage::Log;
 
 use super::member_files::{MemberFiles, Options};
+use crate::clock::timers::Timers;
 use crate::status::progress::Progress;
 
 /// Each transaction expires this many blocks after it is submitted.
@@ -71,7 +72,7 @@ struct SingleMember {
     log: Log,
     client: SecretKey,
     now: Time,
-    timers: BTreeMap<Timer, Time>,
+    timers: Timers<Timer>,
     /// The replica has been asked to copy the records that it still needs out of the log files
     /// below this number.
     asked: u64,
@@ -99,7 +100,7 @@ impl SingleMember {
             client: SecretKey::from_seed([1; 32]),
             files,
             now,
-            timers: BTreeMap::new(),
+            timers: Timers::new(),
         })
     }
 
@@ -115,7 +116,7 @@ impl SingleMember {
             expiry: before.plus(EXPIRY_BLOCKS),
             operation,
         }];
-        let signed = SignedGroup::sign(&self.files.genesis.chain(), &self.client, &transactions);
+        let signed = SignedGroup::sign(&self.files.who.chain, &self.client, &transactions);
         let group = Group {
             client: signed.client,
             digest: signed.digest(),
@@ -130,14 +131,12 @@ impl SingleMember {
             if self.height() > before {
                 return Ok(());
             }
-            let next = self.timers.iter().min_by_key(|(_, at)| **at);
-            let (timer, at) = next.expect("a timer must be set while a transaction is pending");
-            let timer = *timer;
-            let at = *at;
-
+            let at = self.timers.next();
+            let at = at.expect("a timer must be set while a transaction is pending");
             self.now = self.now.max(at);
-            self.timers.remove(&timer);
-            self.handle(Input::Timer(timer))?;
+            if let Some(timer) = self.timers.due(self.now) {
+                self.handle(Input::Timer(timer))?;
+            }
         }
         panic!("the submitted transaction should have produced a block after height {before}");
     }
@@ -150,10 +149,8 @@ impl SingleMember {
             for output in outbox.drain() {
                 match output {
                     Output::Save(record) => self.save(record)?,
-                    Output::Arm { timer, after } => {
-                        self.timers.insert(timer, self.now + after);
-                    }
-                    Output::Cancel(timer) => drop(self.timers.remove(&timer)),
+                    Output::Arm { timer, after } => self.timers.arm(self.now, timer, after),
+                    Output::Cancel(timer) => self.timers.cancel(&timer),
                     Output::Emit(event) => {
                         inputs.extend(self.answer(event)?.map(Input::Command));
                     }
@@ -199,9 +196,8 @@ impl SingleMember {
                 None
             }
             Event::MakeKey(call) => {
-                let chain = self.files.genesis.chain();
-                let identity = &self.files.identity;
-                Some(self.files.keys.answer(&chain, identity, call)?)
+                let who = &self.files.who;
+                Some(self.files.keys.answer(&who.chain, &who.identity, call)?)
             }
             Event::View(view) => Some(self.files.keys.enter(&view)?),
             Event::Submitted(.., refused) => {

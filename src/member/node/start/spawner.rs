@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -41,15 +41,12 @@ impl Spawner {
         name: &'static str,
         work: impl FnOnce() + Send + 'static,
     ) -> Result<(), NodeError> {
-        let guard = PanicGuard {
-            shared_status: Arc::clone(&self.shared_status),
-            tables_dir: self.tables_dir.clone(),
-            name,
-        };
+        let status = Arc::clone(&self.shared_status);
+        let tables_dir = self.tables_dir.clone();
 
         let spawned = thread::Builder::new().name(name.into()).spawn(move || {
             if let Err(panicked) = panic::catch_unwind(AssertUnwindSafe(work)) {
-                guard.on_panic(&*panicked);
+                report_panic(name, &*panicked, &status, &tables_dir);
             }
         });
         self.threads.push(spawned.map_err(no_thread)?);
@@ -83,24 +80,15 @@ fn lower_priority(name: &str) {
     }
 }
 
-/// A guard that stops the member if its thread panics.
-struct PanicGuard {
-    shared_status: Arc<SharedStatus>,
-    tables_dir: PathBuf,
-    name: &'static str,
-}
-
-impl PanicGuard {
-    fn on_panic(&self, panicked: &(dyn Any + Send)) {
-        // An application panics if it cannot read one of its pages, which a restart repairs.
-        if damaged_tables(&self.tables_dir) {
-            tracing::warn!("the local database is damaged; restarting to rebuild it");
-            self.shared_status.restart();
-        } else if let Some(ApplicationPanic(what)) = panicked.downcast_ref::<ApplicationPanic>() {
-            self.shared_status.fail_in_application(what.clone());
-        } else {
-            self.shared_status
-                .fail(format!("thread {} failed", self.name));
-        }
+/// Stops or restarts the member after a panic of its thread `name`.
+fn report_panic(name: &str, panicked: &(dyn Any + Send), status: &SharedStatus, tables_dir: &Path) {
+    // An application panics if it cannot read one of its pages, which a restart repairs.
+    if damaged_tables(tables_dir) {
+        tracing::warn!("the local database is damaged; restarting to rebuild it");
+        status.restart();
+    } else if let Some(ApplicationPanic(what)) = panicked.downcast_ref() {
+        status.fail_in_application(what.clone());
+    } else {
+        status.fail(format!("thread {name} failed"));
     }
 }

@@ -38,7 +38,6 @@ use crate::replica::membership::Membership;
 use crate::replica::next_identity::NextIdentity;
 use crate::replica::notifier;
 use crate::replica::outputs::OutputPorts;
-use crate::replica::recent_blocks::RecentBlocks;
 use crate::replica::upgrade::UpgradeReporter;
 use crate::status::latest::Latest;
 use crate::sync::request_queue::Missed;
@@ -56,20 +55,17 @@ pub(super) fn start(
 ) -> Result<Node, NodeError> {
     let index = recovered.index;
     let clock = Clock::start();
-    let data = files.store.dir();
-    let config = options.config.clone();
-    let recent_blocks = RecentBlocks::new(&config, options.dir.clone(), data.into());
-    let anchor = notifier::awaited(data, &index)?;
+    let anchor = notifier::awaited(files.store.dir(), &index)?;
 
     let (replica, status) = resume(&files, &options, &index, recovered.restored, clock)?;
     let prepared = overlay::prepare(&options.dir, &options.config, replica.hosted_overlay())?;
     let sparse = sparse_links(&prepared, &replica)?;
-    let next_identity = NextIdentity::open(&options.dir, files.me)?;
+    let next_identity = NextIdentity::open(&options.dir, files.who.me)?;
     let latest = Arc::new(Latest::new(&*recovered.application));
 
     let shared = Shared::new(&files, &options, &replica, status, latest, index, clock);
-    let known = KnownMembers::load(&shared, &replica);
-    let observers = known.peers.observers();
+    let (peers, contacts, own_removal) = load_members(&shared, &replica);
+    let observers = peers.observers();
 
     // These components start their own threads: the verifiers, the network and the log.
     let (inbox, inputs) = waking_queue(&shared.wakeup, INBOX_MAX);
@@ -89,10 +85,10 @@ pub(super) fn start(
         ..prepared.network
     };
     let net = Arc::new(network::start(
-        &files,
+        &shared.who,
         options,
         overlay,
-        &known.peers,
+        &peers,
         FrameRouter::new(&shared, verifier),
         &to_replica,
     )?);
@@ -105,7 +101,19 @@ pub(super) fn start(
         requests: Requests::new(checker, submissions.clone()),
         submissions,
     };
-    let membership = known.into_membership(&files, &shared, &senders);
+    let who = &shared.who;
+    let submissions = &senders.submissions;
+    let membership = Membership {
+        net: Arc::clone(&senders.net),
+        shared_status: Arc::clone(&shared.status),
+        mailbox: Arc::clone(&shared.mailbox),
+        peers,
+        contacts,
+        examined_call: None,
+        own_removal,
+        caught_up: CaughtUpReporter::new(who, files.keys.admission(), submissions.clone()),
+        upgrade: UpgradeReporter::new(who, shared.dir.clone(), files.fence, submissions.clone()),
+    };
     membership.update_links();
 
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
@@ -118,7 +126,7 @@ pub(super) fn start(
         senders: &senders,
         threads: &mut threads,
     };
-    let writers = workers.writers(recovered.table_writer, &recovered.evictor, recent_blocks)?;
+    let writers = workers.writers(recovered.table_writer, &recovered.evictor)?;
     workers.forgettable()?;
     workers.directory()?;
     workers.attest()?;
@@ -133,7 +141,7 @@ pub(super) fn start(
         clock.now(),
     );
 
-    let (keys, is_woken) = workers.keys(files.keys, next_identity, config.key_rotation_hours)?;
+    let (keys, is_woken) = workers.keys(files.keys, next_identity)?;
     let prefetched = prefetched.filter(|blocks| !blocks.is_empty());
     let prefetched = prefetched.map(|blocks| workers.prefetched(blocks, inbox));
     let ports = OutputPorts {
@@ -174,9 +182,8 @@ pub(super) fn start(
 
     Ok(Node {
         shared_status: Arc::clone(&shared.status),
-        handle: shared.into_handle(&senders, counts, config.disk_free_min_mib),
+        handle: shared.into_handle(&senders, counts),
         net: senders.net,
-        to_replica: senders.to_replica,
         farewell,
         threads: threads.threads(),
         _store: files.store,
@@ -197,59 +204,23 @@ fn sparse_links(
     Ok(target.map(|target| SparseLinks::new(Links::new(target, seed))))
 }
 
-/// The saved information about the other members, and about this member's own removal.
-struct KnownMembers {
-    peers: Peers,
-    contacts: ContactStore,
-    own_removal: OwnRemoval,
-}
+/// Loads what is saved about the other members and about this member's own removal. It also
+/// publishes the removal, which the network's threads must see from their first frame.
+fn load_members(shared: &Shared, replica: &Consortium) -> (Peers, ContactStore, OwnRemoval) {
+    let genesis = &shared.who.genesis;
+    let me = shared.who.me;
+    let ledger = replica.ledger();
+    let register = ledger.register();
 
-impl KnownMembers {
-    /// Also publishes the removal, which the network's threads must see from their first frame.
-    fn load(shared: &Shared, replica: &Consortium) -> Self {
-        let genesis = &shared.who.genesis;
-        let me = shared.who.me;
-        let ledger = replica.ledger();
-        let register = ledger.register();
+    let mut peers = Peers::new(me, shared.config.neighbours.clone(), register);
+    peers.restore(genesis, ledger, &*shared.index, replica.certified());
+    let contacts = ContactStore::open(&shared.dir, genesis, register, ledger.height());
+    peers.set_contacts(contacts.ahead(), register);
 
-        let mut peers = Peers::new(me, shared.config.neighbours.clone(), register);
-        peers.restore(genesis, ledger, &*shared.index, replica.certified());
-        let contacts = ContactStore::open(&shared.dir, genesis, register, ledger.height());
-        peers.set_contacts(contacts.ahead(), register);
+    let seal_every = genesis.parameters.seal_every;
+    let mut own_removal = OwnRemoval::load(&shared.dir, me, register, seal_every);
+    own_removal.on_height(ledger.height());
+    shared.status.set_removal(own_removal.current());
 
-        let seal_every = genesis.parameters.seal_every;
-        let mut own_removal = OwnRemoval::load(&shared.dir, me, register, seal_every);
-        own_removal.on_height(ledger.height());
-        shared.status.set_removal(own_removal.current());
-
-        Self {
-            peers,
-            contacts,
-            own_removal,
-        }
-    }
-
-    fn into_membership(
-        self,
-        files: &MemberFiles,
-        shared: &Shared,
-        senders: &Senders,
-    ) -> Membership {
-        let who = &shared.who;
-        let submissions = &senders.submissions;
-        let dir = shared.dir.clone();
-        let fence = files.fence.clone();
-
-        Membership {
-            net: Arc::clone(&senders.net),
-            shared_status: Arc::clone(&shared.status),
-            mailbox: Arc::clone(&shared.mailbox),
-            peers: self.peers,
-            contacts: self.contacts,
-            examined_call: None,
-            own_removal: self.own_removal,
-            caught_up: CaughtUpReporter::new(who, files.keys.admission(), submissions.clone()),
-            upgrade: UpgradeReporter::new(who, dir, fence, submissions.clone()),
-        }
-    }
+    (peers, contacts, own_removal)
 }

@@ -70,7 +70,6 @@ impl Workers<'_> {
         &mut self,
         table_writer: TableWriter,
         evictor: &Evictor,
-        recent_blocks: RecentBlocks,
     ) -> Result<Writers, NodeError> {
         let shared = self.shared;
         let senders = self.senders;
@@ -97,7 +96,11 @@ impl Workers<'_> {
             rules: parameters.checkpoints,
             span: parameters.expiry_blocks_max.into(),
             retention: retention(&shared.config.resources),
-            recent_blocks,
+            recent_blocks: RecentBlocks::new(
+                &shared.config,
+                shared.dir.clone(),
+                shared.data.clone(),
+            ),
             shared_leases: shared.leases.clone(),
             clock: shared.clock,
             scrubber: Scrubber::new(requests),
@@ -221,21 +224,15 @@ impl Workers<'_> {
         log: CommitHelper,
         writers: &Writers,
     ) -> Started<ApplicationWork> {
-        let rules = self.shared.who.genesis.parameters.checkpoints;
+        let parameters = &self.shared.who.genesis.parameters;
         let executor = Executor {
             application,
-            name: self
-                .shared
-                .who
-                .genesis
-                .parameters
-                .application_name()
-                .to_owned(),
+            name: parameters.application_name().to_owned(),
             to_replica: self.senders.to_replica.clone(),
             log,
             write_behind: writers.notes.clone(),
             checkpointer: writers.checkpointer.clone(),
-            segment_bytes: rules.segment_bytes as usize,
+            segment_bytes: parameters.checkpoints.segment_bytes as usize,
             latest: Arc::clone(&self.shared.latest),
             forgettable: self.shared.holdings.clone().map(Watch::new),
         };
@@ -264,7 +261,6 @@ impl Workers<'_> {
         &mut self,
         keys: SeatKeys,
         next_identity: NextIdentity,
-        rotation_hours: u32,
     ) -> Result<(SyncSender<KeyWork>, Arc<AtomicBool>), NodeError> {
         let shared = self.shared;
         let senders = self.senders;
@@ -274,7 +270,7 @@ impl Workers<'_> {
         let index = Arc::clone(&shared.index);
         let rotator = Rotator::new(
             who,
-            rotation_hours,
+            shared.config.key_rotation_hours,
             index,
             shared.clock,
             submissions.clone(),

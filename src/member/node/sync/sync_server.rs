@@ -50,15 +50,9 @@ impl SharedLeases {
 }
 
 impl SyncRequest {
-    /// Returns the queue that serves this request.
-    pub(crate) fn sync_queue(&self) -> SyncQueue {
-        match self {
-            Self::Wanted(
-                Wanted::Blocks(_) | Wanted::End(..) | Wanted::Batches(_) | Wanted::Final(_),
-            )
-            | Self::LastCertificate => SyncQueue::Members,
-            Self::Wanted(Wanted::Bootstrap(_)) | Self::Anchor(_) => SyncQueue::Newcomers,
-        }
+    /// Returns whether this request belongs to a bootstrap, which is served at low priority.
+    pub(crate) fn is_from_newcomer(&self) -> bool {
+        matches!(self, Self::Wanted(Wanted::Bootstrap(_)) | Self::Anchor(_))
     }
 
     /// Returns whether this request starts a new bootstrap, which makes the sender's earlier
@@ -86,15 +80,6 @@ pub(crate) fn quota(resources: &Resources) -> QuotaOptions {
         total_bytes_per_second: u64::from(resources.serve_mib_per_second) << 20,
         ..QuotaOptions::default()
     }
-}
-
-/// Identifies one of the two sync servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SyncQueue {
-    /// Serves members that lack blocks or batches.
-    Members,
-    /// Serves new members, at low priority.
-    Newcomers,
 }
 
 /// The state of a sync server thread.

@@ -114,7 +114,7 @@ fn who_puts_something_in_wakes_the_reader() {
             match values.try_recv() {
                 Ok(value) => return value,
                 // So long that only a wakeup ends the test.
-                Err(_) => wakeup.sleep(Duration::from_secs(3_600)),
+                Err(_) => thread::park_timeout(Duration::from_secs(3_600)),
             }
         }
     });

@@ -8,6 +8,7 @@ use consortium_crypto::{Digest, Domain, Hasher, SecretKey};
 use consortium_datadir::keys::{self, KeyError};
 
 /// The member's identity and ledger.
+#[derive(Clone)]
 pub(crate) struct MemberIdentity {
     pub(crate) genesis: Genesis,
     /// The digest of `genesis`, which is too costly to compute for each request.

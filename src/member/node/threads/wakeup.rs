@@ -9,7 +9,6 @@
 use std::sync::mpsc::{Receiver, SendError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, Thread};
-use std::time::Duration;
 
 /// The work of a thread that reads queues, which a sender can do in that thread's place.
 pub(crate) trait SharedWork: Send + Sync {
@@ -38,13 +37,7 @@ impl Wakeup {
         self.work.get_or_init(|| work);
     }
 
-    /// Parks the owning thread until it is woken or the time `most` has passed. The thread must
-    /// check that its queues are empty before it calls this.
-    pub(crate) fn sleep(&self, most: Duration) {
-        thread::park_timeout(most);
-    }
-
-    /// Wakes the owner, or makes its next sleep return immediately.
+    /// Wakes the owner, or makes its next attempt to park return immediately.
     pub(crate) fn wake(&self) {
         // Without an owner, no thread can be sleeping.
         if let Some(owner) = self.owner.get() {

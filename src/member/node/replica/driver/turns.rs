@@ -106,7 +106,7 @@ impl Driver {
             match turns.own_turn() {
                 Next::Turn => {}
                 Next::Sleep(_) if turns.has_missed_input() => {}
-                Next::Sleep(sleep) => wakeup.sleep(sleep),
+                Next::Sleep(sleep) => std::thread::park_timeout(sleep),
                 Next::Stop(outcome) => return outcome,
             }
         }

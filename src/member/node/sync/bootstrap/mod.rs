@@ -47,6 +47,7 @@ use crate::clock::timers::Timers;
 use crate::overlay::Prepared;
 use crate::peers::outbound::{send, send_overlay};
 use crate::peers::removal::frames::Frame as RemovalFrame;
+use crate::peers::{member_peer, observer_peers};
 use crate::status::progress::Progress;
 
 /// The capacity of the input queue. If it is full, the network waits.
@@ -87,14 +88,14 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
 
     let (inputs, received) = sync_channel(INPUTS_MAX);
     let links = inputs.clone();
-    let [a, b, c, d, e, f, g, h, ..] = setup.seed;
+
     let options = net::Options {
         identity: setup.identity.clone(),
         chain: setup.genesis.chain(),
         listen: setup.listen,
         peers: Vec::new(),
         limits: net::Limits::default(),
-        seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+        seed: u64::from_le_bytes(setup.seed.as_chunks().0[0]),
     };
     let (overlay, prepared) = setup.overlay;
     let net = Net::start(
@@ -457,20 +458,11 @@ impl Driver<'_> {
             .map(|contact| (contact.identity, &contact.name, &contact.address));
 
         for (key, name, address) in verified.chain(saved) {
-            let member = MemberId::of(&key);
-            let address = self
-                .neighbours
-                .address_of(&member, name, address)
-                .to_owned();
-            let id = member.0;
-            peers.insert(id, net::Peer { id, key, address });
+            let peer = member_peer(self.neighbours, key, name, address);
+            peers.insert(peer.id, peer);
         }
-
-        for observer in &self.neighbours.observers {
-            let id = MemberId::of(&observer.key).0;
-            let key = observer.key;
-            let address = observer.address.clone();
-            peers.entry(id).or_insert(net::Peer { id, key, address });
+        for peer in observer_peers(self.neighbours) {
+            peers.entry(peer.id).or_insert(peer);
         }
 
         peers.remove(&self.me.0);
