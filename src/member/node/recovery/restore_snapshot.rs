@@ -11,7 +11,6 @@ use consortium_application::Application;
 use consortium_blocks::codec;
 use consortium_committee::Height;
 use consortium_datadir::error::{NodeError, damaged};
-use consortium_datadir::predecessor_state::PredecessorState;
 use consortium_datadir::store::audit_notes::AUDIT_NOTES;
 use consortium_datadir::store::index::{self, StoredResult};
 use consortium_datadir::store::result_rows::result_rows;
@@ -95,8 +94,7 @@ pub(crate) fn restore_snapshot(
     waited_for(opening)?;
     let content = content?;
 
-    let (ledger, _) = ledger(opening, content.clone())?;
-    let ledger = ledger.with_id_file(id_file);
+    let ledger = ledger(opening, content.clone())?.with_id_file(id_file);
     let tip = ledger.tip();
     if let Some(root) = tip.state {
         application.retain(tip.height.0, &root);
@@ -143,7 +141,7 @@ fn base_of(content: &Content) -> Boundary {
 }
 
 /// Builds the ledger from its part of a snapshot.
-fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), RestoreError> {
+fn ledger(opening: &Opening<'_>, content: Content) -> Result<Ledger, RestoreError> {
     let Content {
         parts,
         register,
@@ -151,14 +149,12 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
         ids,
     } = content;
 
-    let height = parts.tip.height;
     let ledger = Ledger::restore(opening.genesis, parts, Some(register), memory)?;
     let ledger = ledger.with_ids(IdScope::Agreed, ids)?;
-    let ledger = match opening.carried.map(PredecessorState::names) {
-        Some(names) => ledger.inheriting(names),
+    Ok(match opening.carried {
+        Some(carried) => ledger.inheriting(carried.names()),
         None => ledger,
-    };
-    Ok((ledger, height))
+    })
 }
 
 /// Deletes every row except the notes on the audit trail, which a snapshot cannot replace. If this

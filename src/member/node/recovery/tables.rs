@@ -16,15 +16,13 @@ use consortium_datadir::store::application_entries::ApplicationEntries;
 use consortium_datadir::store::saved_state::{is_paged, reopen};
 use consortium_datadir::store::table_writer::{Files, STANDING, Standing, affirm};
 use consortium_datadir::store::{TABLES, ids, index, remembered};
-use consortium_membership::register::{
-    CONTINUED_KEYS, FURTHER_KEYS, ROW_KEYS, Register, RowsError,
-};
+use consortium_membership::register::{CONTINUED_KEYS, FURTHER_KEYS, ROW_KEYS, Register};
 use consortium_replica::Ledger;
 use consortium_storage::{
     PageFile, Position, TableError, TableOptions, Tables, open_tables, pages_need_verification,
 };
 
-use self::Unloadable::{Damaged, Refused};
+use self::Unloadable::{Damaged, Failed, Refused};
 use super::remove_damaged_tables::make_way;
 use super::{Opening, Start};
 
@@ -34,6 +32,18 @@ enum Unloadable {
     Damaged(String),
     /// The application cannot decode what it has saved, which a rebuild would not change.
     Refused(RestoreError),
+    /// A read or a write has failed.
+    Failed(TableError),
+}
+
+impl From<TableError> for Unloadable {
+    fn from(error: TableError) -> Self {
+        Failed(error)
+    }
+}
+
+fn damaged(why: impl ToString) -> Unloadable {
+    Damaged(why.to_string())
 }
 
 /// Opens the database and loads its state. A damaged database is replaced by an empty one.
@@ -41,22 +51,22 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
     opening.progress.enter(BootstrapStage::Open);
     let dir = opening.store.tables_dir();
     let verifies = pages_need_verification(&dir);
-    let found = open_engine(opening, &dir).and_then(|tables| {
-        let start = load(opening, &*tables, open_pages(opening)?, verifies)?;
-        Ok((tables, start))
-    });
+    // Closing the tables writes to the directory, so a failure closes them before it is removed.
+    let found = open_engine(opening, &dir)
+        .map_err(Failed)
+        .and_then(|tables| {
+            let start = load(opening, &*tables, open_pages(opening)?, verifies)?;
+            Ok((tables, start))
+        });
 
     // A cancelled read also fails, and must not be mistaken for damage.
     opening.progress.ensure_running()?;
     let why = match found {
-        Ok((tables, Ok(start))) => return Ok((tables, start)),
-        Ok((_, Err(Refused(error)))) => return Err(opening.undecodable(&error)),
-        Ok((tables, Err(Damaged(why)))) => {
-            drop(tables); // Closing writes to the directory, so do that before removing it.
-            why
-        }
-        Err(TableError::Damaged { place, what }) => format!("{place}: {what}"),
-        Err(other) => return Err(other.into()),
+        Ok(opened) => return Ok(opened),
+        Err(Refused(error)) => return Err(opening.undecodable(&error)),
+        Err(Damaged(why)) => why,
+        Err(Failed(TableError::Damaged { place, what })) => format!("{place}: {what}"),
+        Err(Failed(other)) => return Err(other.into()),
     };
 
     make_way(&dir, &why)?;
@@ -101,14 +111,14 @@ pub(super) fn fresh(opening: &Opening<'_>, pages: Option<PageFile>) -> Start {
     }
 }
 
-/// Loads the state from the database. The inner error says why the database is unusable. Its
-/// pages are compared with their checksums if `verifies` is set.
+/// Loads the state from the database. Its pages are compared with their checksums if `verifies` is
+/// set.
 fn load(
     opening: &Opening<'_>,
     tables: &dyn Tables,
     pages: Option<PageFile>,
     verifies: bool,
-) -> Result<Result<Start, Unloadable>, TableError> {
+) -> Result<Start, Unloadable> {
     let reclaim = || pages.iter().try_for_each(|pages| pages.reclaim(verifies));
     let is_paged = is_paged(tables)?;
     if !is_paged {
@@ -116,46 +126,31 @@ fn load(
     }
 
     let Some(row) = tables.get(index::META, STANDING)? else {
-        return Ok(Ok(fresh(opening, pages)));
+        return Ok(fresh(opening, pages));
     };
-    let most = codec::ENCODED_BYTES_MAX;
-    let standing: Standing = match codec::decode(&row, most) {
-        Ok(standing) => standing,
-        Err(error) => return Ok(Err(Damaged(error.to_string()))),
-    };
+    let standing: Standing = codec::decode(&row, codec::ENCODED_BYTES_MAX).map_err(damaged)?;
 
     let saved = standing.saved();
     let tip = standing.parts.tip.clone();
-    let open = standing.open.iter().map(|(digest, (file, offset))| {
-        let file = *file;
-        let offset = *offset;
-        (*digest, Position { file, offset })
-    });
+    let open = standing
+        .open
+        .iter()
+        .map(|&(digest, (file, offset))| (digest, Position { file, offset }));
     let open = open.collect();
 
     let should_continue = || !opening.progress.is_ended();
     let parameters = &opening.genesis.parameters;
-    let (entries, expiry) = match remembered(tables, tip.height, parameters, &should_continue)? {
-        Ok(found) => found,
-        Err(why) => return Ok(Err(Damaged(why))),
-    };
+    let (entries, expiry) =
+        remembered(tables, tip.height, parameters, &should_continue)?.map_err(Damaged)?;
+    let register = register(tables, &opening.genesis.chain())?;
 
-    let register = match register(tables, &opening.genesis.chain())? {
-        Ok(register) => register,
-        Err(error) => return Ok(Err(Damaged(error.to_string()))),
-    };
-    let ledger = match Ledger::restore(opening.genesis, standing.parts, register, entries) {
-        Ok(ledger) => match opening.carried {
-            Some(carried) => carried.pass_to_stored(ledger),
-            None => ledger,
-        },
-        Err(error) => return Ok(Err(Damaged(error.to_string()))),
-    };
-
-    let ledger = match ids::load(tables, ledger, opening.id_file(), &should_continue)? {
-        Ok(ledger) => ledger,
-        Err(why) => return Ok(Err(Damaged(why))),
-    };
+    let mut ledger =
+        Ledger::restore(opening.genesis, standing.parts, register, entries).map_err(damaged)?;
+    if let Some(carried) = opening.carried {
+        ledger = carried.pass_to_stored(ledger);
+    }
+    let ledger =
+        ids::load(tables, ledger, opening.id_file(), &should_continue)?.map_err(Damaged)?;
 
     let mut application = opening.application(pages.as_ref());
     let loaded = if is_paged {
@@ -167,24 +162,21 @@ fn load(
     };
     let state_bytes = match loaded {
         Ok(state_bytes) => state_bytes,
-        Err(error @ RestoreError::Machine(_)) => return Ok(Err(Refused(error))),
-        Err(error) => return Ok(Err(Damaged(error.to_string()))),
+        Err(error @ RestoreError::Machine(_)) => return Err(Refused(error)),
+        Err(error) => return Err(damaged(error)),
     };
 
     let is_same = tip
         .state
         .is_none_or(|root| application.retain(tip.height.0, &root));
     if !is_same {
-        return Ok(Err(Damaged(
-            "the stored state does not match the state root in its header".into(),
-        )));
+        return Err(damaged(
+            "the stored state does not match the state root in its header",
+        ));
     }
 
-    if verifies
-        && let Some(paged) = application.paged()
-        && let Err(error) = paged.claim_pages()
-    {
-        return Ok(Err(Damaged(error.to_string())));
+    if verifies && let Some(paged) = application.paged() {
+        paged.claim_pages().map_err(damaged)?;
     }
 
     if is_paged {
@@ -193,7 +185,7 @@ fn load(
         reclaim()?;
     }
 
-    Ok(Ok(Start {
+    Ok(Start {
         ledger,
         application,
         pages,
@@ -208,14 +200,11 @@ fn load(
             state_bytes,
         },
         is_fresh: false,
-    }))
+    })
 }
 
 /// Loads the membership register, or returns `None` if it has not changed since genesis.
-fn register(
-    tables: &dyn Tables,
-    chain: &Digest,
-) -> Result<Result<Option<Register>, RowsError>, TableError> {
+fn register(tables: &dyn Tables, chain: &Digest) -> Result<Option<Register>, Unloadable> {
     let mut rows: [Vec<u8>; ROW_KEYS.len()] = Default::default();
     let mut found = 0;
     for (row, key) in rows.iter_mut().zip(ROW_KEYS) {
@@ -225,7 +214,7 @@ fn register(
         }
     }
     if found == 0 {
-        return Ok(Ok(None));
+        return Ok(None);
     }
 
     for key in CONTINUED_KEYS.into_iter().chain(FURTHER_KEYS) {
@@ -236,5 +225,5 @@ fn register(
     // A missing row is passed on as empty bytes. Decoding then fails, so a partly stored membership
     // list is detected as damage.
     let register = Register::from_rows(chain, rows.each_ref().map(Vec::as_slice));
-    Ok(register.map(Some))
+    register.map(Some).map_err(damaged)
 }
