@@ -11,6 +11,7 @@
 //!   `a_host_that_takes_nothing_holds_a_bounded_amount`.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ use super::{Inbound, Lane, Refusal, Shared, lock, stopped, tls};
 
 /// The pause after `accept` fails, for example because the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+type Frames = FrameReader<TlsStream<TcpStream>>;
 
 /// Accepts connections until the network stops.
 pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
@@ -78,29 +81,22 @@ async fn run_handshake(shared: Arc<Shared>, acceptor: TlsAcceptor, socket: TcpSt
     // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
 
-    let authenticated = timeout(
+    let admitted = timeout(
         shared.limits.handshake_timeout,
-        authenticate(&shared, &acceptor, socket),
+        admit(&shared, &acceptor, socket),
     );
-    let authenticated = authenticated.await.unwrap_or(Err(Refusal::Timeout));
-    if let Err(reason) = authenticated.and_then(|authenticated| register(&shared, authenticated)) {
+    if let Err(reason) = admitted.await.unwrap_or(Err(Refusal::Timeout)) {
         shared.refuse(reason);
     }
 }
 
-/// A connection whose peer has been authenticated.
-struct Authenticated {
-    stream: TlsStream<TcpStream>,
-    link: Arc<Link>,
-    negotiated: Negotiated,
-}
-
-/// Performs the handshake, and identifies the peer and the process that is using its key.
-async fn authenticate(
+/// Performs the handshake, identifies the peer and the process that is using its key, and starts
+/// reading the connection.
+async fn admit(
     shared: &Arc<Shared>,
     acceptor: &TlsAcceptor,
     socket: TcpStream,
-) -> Result<Authenticated, Refusal> {
+) -> Result<(), Refusal> {
     let reason = |error| tls::reason(&error);
     let mut stream = acceptor.accept(socket).await.map_err(reason)?;
     let session = stream.get_ref().1;
@@ -127,21 +123,17 @@ async fn authenticate(
         return Err(Refusal::Twin);
     }
 
-    Ok(Authenticated {
-        stream,
-        link,
-        negotiated,
-    })
+    register(shared, stream, link, negotiated)
 }
 
 /// Starts reading a connection, and closes the peer's previous connection for the same lane (class
 /// of traffic).
-fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Refusal> {
-    let Authenticated {
-        stream,
-        link,
-        negotiated,
-    } = authenticated;
+fn register(
+    shared: &Arc<Shared>,
+    stream: TlsStream<TcpStream>,
+    link: Arc<Link>,
+    negotiated: Negotiated,
+) -> Result<(), Refusal> {
     let lane = negotiated.lane;
 
     // Report the new connection before taking the lock below. `Open::new` runs the caller's event
@@ -213,26 +205,21 @@ impl Reader {
             () = stopped(&mut stop) => return,
         };
 
-        if ended != FrameError::Ended {
+        if ended != Err(FrameError::Ended) {
             add(&self.link.lane(self.lane).counters.faults, 1);
             self.shared.changed.send_replace(());
         }
     }
 
-    async fn read(&self, stream: TlsStream<TcpStream>) -> FrameError {
+    async fn read(&self, stream: TlsStream<TcpStream>) -> Result<Infallible, FrameError> {
         let mut frames = FrameReader::new(stream, self.lane, self.shared.limits.silence_max);
-        if let Err(error) = self.send_empty(&mut frames, Kind::Welcome).await {
-            return error;
-        }
-
+        self.send_empty(&mut frames, Kind::Welcome).await?;
         loop {
-            if let Err(error) = self.next(&mut frames).await {
-                return error;
-            }
+            self.next(&mut frames).await?;
         }
     }
 
-    async fn next(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
+    async fn next(&self, frames: &mut Frames) -> Result<(), FrameError> {
         let (kind, length) = frames.header().await?;
         if self.lane == Lane::Votes {
             self.link.demand.on_frame(matches!(kind, Kind::Payload));
@@ -278,7 +265,7 @@ impl Reader {
     /// we send pongs so that the sender does not time out.
     async fn reserve_memory(
         &self,
-        frames: &mut FrameReader<TlsStream<TcpStream>>,
+        frames: &mut Frames,
         length: usize,
     ) -> Result<OwnedSemaphorePermit, FrameError> {
         let charge = u32::try_from(length + FRAME_CHARGE_BYTES)
@@ -296,7 +283,7 @@ impl Reader {
 
     /// Responds to a ping with a pong, our clock time and the number of the peer's datagrams that
     /// we have accepted. We also warn the peer if another process is using its identity key.
-    async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
+    async fn pong(&self, frames: &mut Frames) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
 
         if self.closes_unneeded && self.link.demand.tell() {
@@ -325,19 +312,11 @@ impl Reader {
         self.write(frames, &bytes).await
     }
 
-    async fn send_empty(
-        &self,
-        frames: &mut FrameReader<TlsStream<TcpStream>>,
-        kind: Kind,
-    ) -> Result<(), FrameError> {
+    async fn send_empty(&self, frames: &mut Frames, kind: Kind) -> Result<(), FrameError> {
         self.write(frames, &header(kind, self.lane, 0)).await
     }
 
-    async fn write(
-        &self,
-        frames: &mut FrameReader<TlsStream<TcpStream>>,
-        bytes: &[u8],
-    ) -> Result<(), FrameError> {
+    async fn write(&self, frames: &mut Frames, bytes: &[u8]) -> Result<(), FrameError> {
         let answer = async {
             frames.stream().write_all(bytes).await?;
             frames.stream().flush().await

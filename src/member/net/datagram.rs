@@ -49,9 +49,8 @@ impl Secret {
     }
 
     pub(super) fn new(bytes: &[u8; 40]) -> Self {
-        let [a, b, c, d, e, f, g, h, ..] = *bytes;
         Self {
-            token: [a, b, c, d, e, f, g, h],
+            token: bytes.as_chunks().0[0],
             mixer: hmac::Key::new(hmac::HMAC_SHA256, &bytes[8..]),
         }
     }

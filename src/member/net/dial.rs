@@ -94,8 +94,7 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
                 backoff.reset();
                 add(&link_lane.counters.connects, 1);
                 let _open = Open::new(&shared, &link, negotiated, Direction::Out);
-                let notices = NoticeReader::new(lane);
-                Writer::new(stream, &shared, &link, notices)
+                Writer::new(stream, &shared, &link, lane)
                     .run(&mut stop)
                     .await;
             }
@@ -148,24 +147,21 @@ impl Dialer<'_> {
         let address = self.link.address();
         let limit = self.shared.limits.handshake_timeout;
         let link = self.link;
-        let connector = &self.connector;
-        let resolver = &mut self.resolver;
-        let last = &mut self.last;
 
         let looking = async {
-            let found = resolver.find(&address).await;
+            let found = self.resolver.find(&address).await;
             let error = found.as_ref().err().map(ToString::to_string);
             lock(&link.reports).unknown = error;
             found
         };
-        let mut race = Race::new(*last, looking, limit);
+        let mut race = Race::new(self.last, looking, limit);
 
         let mut refusal = Refusal::Unreachable;
         while let Some((connected_to, socket)) = race.next().await {
-            let attempt = handshake(self.shared, link, self.lane, connector, socket);
+            let attempt = handshake(self.shared, link, self.lane, &self.connector, socket);
             match timeout(limit, attempt).await {
                 Ok(Ok(open)) => {
-                    *last = Some(connected_to);
+                    self.last = Some(connected_to);
                     return Ok(open);
                 }
                 // The DNS records may include stale addresses, so try the next address.
@@ -177,7 +173,7 @@ impl Dialer<'_> {
         // No address worked. If the name lookup succeeded, forget the address that worked last
         // time. If the lookup failed, keep that address, because it is still our best guess.
         if lock(&link.reports).unknown.is_none() {
-            *last = None;
+            self.last = None;
         }
         Err(refusal)
     }
@@ -225,15 +221,6 @@ async fn handshake(
     }
 }
 
-/// The reason why a writer ended.
-#[derive(Debug, PartialEq, Eq)]
-enum Closed {
-    /// The network is shutting down, or the link is no longer needed.
-    Stopped,
-    /// The connection failed.
-    Lost,
-}
-
 /// Writes the payloads that are queued for one peer and lane (class of traffic) to its connection.
 struct Writer<'a> {
     stream: Arc<Outgoing>,
@@ -263,21 +250,16 @@ enum Woken {
 struct Lost;
 
 impl<'a> Writer<'a> {
-    fn new(
-        stream: TlsStream<TcpStream>,
-        shared: &'a Shared,
-        link: &'a Link,
-        notices: NoticeReader,
-    ) -> Self {
+    fn new(stream: TlsStream<TcpStream>, shared: &'a Shared, link: &'a Link, lane: Lane) -> Self {
         let stream = Outgoing::new(stream);
-        *lock(&link.lane(notices.lane()).outgoing) = Arc::downgrade(&stream);
+        *lock(&link.lane(lane).outgoing) = Arc::downgrade(&stream);
 
         Self {
             stream,
             shared,
             link,
-            lane: notices.lane(),
-            notices,
+            lane,
+            notices: NoticeReader::new(lane),
             silence_max: shared.limits.silence_max,
             ping_sent_at: None,
             gathered: Vec::new(),
@@ -285,13 +267,14 @@ impl<'a> Writer<'a> {
     }
 
     async fn run(mut self, stop: &mut watch::Receiver<bool>) {
-        if self.write_until_closed(stop).await == Closed::Stopped {
+        if self.write_until_stopped(stop).await.is_ok() {
             // Tell the peer that we are closing deliberately. It does no harm if this fails.
             let _best_effort = timeout(self.silence_max, self.stream.shutdown()).await;
         }
     }
 
-    async fn write_until_closed(&mut self, stop: &mut watch::Receiver<bool>) -> Closed {
+    /// Writes until the network shuts down or the link is no longer needed.
+    async fn write_until_stopped(&mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Lost> {
         // The first ping is sent immediately. Later pings of all connections are aligned, so that
         // an idle process wakes up only once per interval.
         let mut ticks = interval_at(self.shared.started, self.ping_interval());
@@ -302,11 +285,9 @@ impl<'a> Writer<'a> {
         let mut unneeded = std::pin::pin!(self.link.demand.until(false));
 
         loop {
-            if self.write_until_empty().await.is_err() {
-                return Closed::Lost;
-            }
-            if self.stream.has_unflushed() && self.flush().await.is_err() {
-                return Closed::Lost;
+            self.write_until_empty().await?;
+            if self.stream.has_unflushed() {
+                self.flush().await?;
             }
 
             self.stream.set_idle(true);
@@ -321,19 +302,15 @@ impl<'a> Writer<'a> {
             self.stream.set_idle(false);
 
             match woken {
-                Woken::Read(0) => return Closed::Lost,
+                Woken::Read(0) => return Err(Lost),
                 // Any byte shows that the peer is alive, whatever it contains.
                 Woken::Read(count) => {
                     self.ping_sent_at = None;
                     self.on_notice_bytes(&buffer[..count]);
                 }
-                Woken::Tick => {
-                    if self.send_ping().await.is_err() {
-                        return Closed::Lost;
-                    }
-                }
+                Woken::Tick => self.send_ping().await?,
                 Woken::Filled => {}
-                Woken::Stopped => return Closed::Stopped,
+                Woken::Stopped => return Ok(()),
             }
         }
     }

@@ -26,8 +26,7 @@ const WARNED_FOR: Duration = Duration::from_secs(10);
 pub(super) fn number(seed: u64, now_us: u64) -> u64 {
     let process = u64::from(std::process::id());
     let all = [seed, now_us, process].map(u64::to_le_bytes).concat();
-    let [a, b, c, d, e, f, g, h, ..] = Digest::of(Domain::Audit, &all).0;
-    u64::from_le_bytes([a, b, c, d, e, f, g, h])
+    u64::from_le_bytes(Digest::of(Domain::Audit, &all).0.as_chunks().0[0])
 }
 
 /// The processes that have connected with one identity key.

@@ -103,10 +103,9 @@ impl Kind {
 
 /// The reason why no frame could be read. The first two variants are protocol violations by the
 /// peer.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum FrameError {
     /// The frame is longer than its kind and lane allow.
-    #[error("a frame of {length} bytes exceeds the limit of {max} bytes")]
     TooLong {
         /// The length in the header.
         length: usize,
@@ -114,13 +113,11 @@ pub(super) enum FrameError {
         max: usize,
     },
     /// The kind is unknown, or is not allowed on this lane or in this direction.
-    #[error("unexpected frame kind {kind}")]
     Kind {
         /// The kind in the header.
         kind: u8,
     },
     /// The connection closed or timed out.
-    #[error("the connection ended")]
     Ended,
 }
 

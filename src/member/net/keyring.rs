@@ -26,8 +26,7 @@ impl Key {
     /// Returns the key's id, which is safe to log and to send.
     pub fn id(&self) -> KeyId {
         let digest = sha256(&[b"consortium 1 keyring", self.0.as_slice()]);
-        let [a, b, c, d, e, f, g, h, ..] = digest.0;
-        KeyId([a, b, c, d, e, f, g, h])
+        KeyId(digest.0.as_chunks().0[0])
     }
 
     /// Returns the secret key in base64.

@@ -56,8 +56,8 @@ pub use datagram_socket::DatagramStats;
 use datagram_socket::Datagrams;
 pub use frame::{BULK_FRAME_BYTES_MAX, VOTES_FRAME_BYTES_MAX};
 use link::Link;
+use options::listen;
 pub use options::{Limits, Listen, NetError, Options};
-use options::{check, listen};
 pub use overlay::{OverlayOptions, PeerRoute, Route};
 pub use presence::{Presence, Reach};
 pub use probe::probe;
@@ -96,13 +96,6 @@ impl Lane {
         match self {
             Lane::Votes => "votes",
             Lane::Bulk => "bulk",
-        }
-    }
-
-    const fn index(self) -> usize {
-        match self {
-            Lane::Votes => 0,
-            Lane::Bulk => 1,
         }
     }
 }
@@ -179,8 +172,8 @@ impl Net {
     ///
     /// # Errors
     ///
-    /// Fails if the limits or the identity key are invalid, the address cannot be bound, or the
-    /// threads cannot be started.
+    /// Fails if the identity key is invalid, the address cannot be bound, or the threads cannot be
+    /// started.
     pub fn start(
         overlay: OverlayOptions,
         options: Options,
@@ -198,7 +191,6 @@ impl Net {
         deliver: impl Fn(Inbound) + Send + Sync + 'static,
         notice: impl Fn(Event) + Send + Sync + 'static,
     ) -> Result<Net, NetError> {
-        check(&options.limits)?;
         let identity = tls::Identity::new(&options.identity, options.chain)?;
         let (listener, local) = listen(options.listen)?;
 
@@ -224,10 +216,7 @@ impl Net {
             identity: identity.closing_unneeded(is_on_demand),
             overlay: overlay.name,
             datagrams,
-            process_id: self::duplicate_identity::number(
-                options.seed,
-                self::listener_notices::wall_us(),
-            ),
+            process_id: duplicate_identity::number(options.seed, listener_notices::wall_us()),
             system,
             peer_list: RwLock::default(),
             changes: Mutex::default(),
@@ -271,19 +260,12 @@ impl Net {
             .send(&self.shared.peer_list(), to, lane, payload)
     }
 
-    /// Queues `payload` for each peer in `to` without copying it, and returns how many queues
-    /// accepted it.
-    pub fn broadcast(&self, to: &[PeerId], lane: Lane, payload: Bytes) -> usize {
+    /// Queues `payload` for each peer in `to` without copying it.
+    pub fn broadcast(&self, to: &[PeerId], lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();
-
-        let mut accepted = 0;
         for id in to {
-            let sent = self.shared.send(&peer_list, *id, lane, payload.clone());
-            if matches!(sent, Sent::Queued | Sent::Displaced) {
-                accepted += 1;
-            }
+            self.shared.send(&peer_list, *id, lane, payload.clone());
         }
-        accepted
     }
 
     /// Replaces the peer list, dialing new peers and disconnecting removed ones.
@@ -506,7 +488,7 @@ impl PeerList {
 
 /// The resolver and the clock, which tests replace.
 struct System {
-    look_up: self::name_lookup::LookUp,
+    look_up: name_lookup::LookUp,
     /// Returns the wall clock in microseconds since the Unix epoch.
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
 }
@@ -514,8 +496,8 @@ struct System {
 impl Default for System {
     fn default() -> Self {
         Self {
-            look_up: self::name_lookup::system_resolver(),
-            wall_us: Box::new(self::listener_notices::wall_us),
+            look_up: name_lookup::system_resolver(),
+            wall_us: Box::new(listener_notices::wall_us),
         }
     }
 }

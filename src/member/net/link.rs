@@ -139,7 +139,7 @@ impl Link {
     }
 
     pub(super) fn lane(&self, lane: Lane) -> &LinkLane {
-        &self.lanes[lane.index()]
+        &self.lanes[lane as usize]
     }
 
     pub(super) fn address(&self) -> String {

@@ -103,11 +103,6 @@ impl NoticeReader {
         }
     }
 
-    /// Returns the lane (class of traffic) that the connection carries.
-    pub(super) fn lane(&self) -> Lane {
-        self.lane
-    }
-
     /// Records that a ping is being sent.
     pub(super) fn pinged(&mut self) {
         self.is_parsing &= self.pings.len() < PINGS_MAX;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use consortium_crypto::{Digest, SecretKey};
 
 use super::Peer;
-use super::frame::{BULK_FRAME_BYTES_MAX, FRAME_CHARGE_BYTES, HEADER_BYTES};
+use super::frame::{BULK_FRAME_BYTES_MAX, FRAME_CHARGE_BYTES};
 
 /// Room for two frames of the maximum size with their overhead, which is slightly more than 8 MiB.
 const LANE_BYTES_MAX: usize = 2 * (BULK_FRAME_BYTES_MAX + FRAME_CHARGE_BYTES);
@@ -100,55 +100,13 @@ pub enum NetError {
         /// The TLS library's error.
         reason: String,
     },
-    /// A limit is too low. For example, a queue could not hold one frame, a count or a time is
-    /// zero, or `silence_max` is shorter than two ping intervals.
-    #[error("the limit {name} must be at least {least}")]
-    Limit {
-        /// The name of the field in [`Limits`].
-        name: &'static str,
-        /// The lowest valid value, in milliseconds if the limit is a time.
-        least: usize,
-    },
+
     /// The network's threads could not be started.
     #[error("cannot start the network's threads: {source}")]
     Threads {
         /// The operating system's error.
         source: std::io::Error,
     },
-}
-
-/// Fails with [`NetError::Limit`] if a limit is too low for the network to work.
-pub(super) fn check(limits: &Limits) -> Result<(), NetError> {
-    let frame = BULK_FRAME_BYTES_MAX + HEADER_BYTES;
-    let ms = |span: Duration| usize::try_from(span.as_millis()).unwrap_or(usize::MAX);
-    let ping = ms(limits.ping_interval);
-    let backoff_min = ms(limits.backoff_min);
-
-    let rules = [
-        ("handshakes_max", limits.handshakes_max, 1),
-        ("queue_messages_max", limits.queue_messages_max, 1),
-        ("queue_bytes_max", limits.queue_bytes_max, frame),
-        (
-            "inbound_bytes_max",
-            limits.inbound_bytes_max,
-            frame + FRAME_CHARGE_BYTES,
-        ),
-        ("threads", limits.threads, 1),
-        ("handshake_timeout", ms(limits.handshake_timeout), 1),
-        ("ping_interval", ping, 1),
-        (
-            "silence_max",
-            ms(limits.silence_max),
-            ping.saturating_mul(2),
-        ),
-        ("backoff_min", backoff_min, 1),
-        ("backoff_max", ms(limits.backoff_max), backoff_min),
-    ];
-
-    match rules.into_iter().find(|(_, given, least)| given < least) {
-        Some((name, _, least)) => Err(NetError::Limit { name, least }),
-        None => Ok(()),
-    }
 }
 
 /// Returns the non-blocking listening socket and its address, binding it first if necessary.

@@ -184,10 +184,7 @@ impl Net {
 
         let link_lane = link.lane(lane);
         let outgoing = lock(&link_lane.outgoing).upgrade();
-        let is_written = match outgoing {
-            Some(outgoing) => outgoing.write_queued(link_lane, lane),
-            None => false,
-        };
+        let is_written = outgoing.is_some_and(|outgoing| outgoing.write_queued(link_lane, lane));
         if !is_written {
             link_lane.filled.notify_one();
         }

@@ -180,7 +180,7 @@ fn only_an_explicit_send_reaches_a_restricted_peer() {
     a.net.set_peers(Vec::new(), restricted.clone());
     let secret = || Bytes::from_static(b"secret");
     assert_eq!(a.net.send(id(2), Lane::Votes, secret()), Sent::Stranger);
-    assert_eq!(a.net.broadcast(&[id(2)], Lane::Votes, secret()), 0);
+    a.net.broadcast(&[id(2)], Lane::Votes, secret());
     a.net.send_overlay(id(2), Lane::Votes, secret(), true);
     assert!(a.net.is_up(&id(2)) && a.net.connected().is_empty());
     a.net
@@ -671,7 +671,7 @@ fn a_broadcast_reaches_everybody_it_names() {
     let a = Member::start(options(1, a, vec![peer(2, at_b), peer(3, at_c)]));
     let hello = Bytes::from_static(b"hello");
     let to = [id(2), id(3), id(9)];
-    assert_eq!(a.net.broadcast(&to, Lane::Votes, hello), 2);
+    a.net.broadcast(&to, Lane::Votes, hello);
     assert_eq!(
         (b.next().payload, c.next().payload),
         ("hello".into(), "hello".into())
@@ -786,29 +786,6 @@ fn a_key_of_the_simulated_scheme_is_refused() {
     let error = Net::start(Default::default(), simulated, |_| {}, |_| {})
         .expect_err("it makes no TLS signature");
     assert!(matches!(error, NetError::Identity { .. }), "{error}");
-}
-
-type Spoil = fn(&mut Limits);
-
-#[test]
-fn bounds_that_nothing_could_pass_are_refused() {
-    let bounds: [(&str, Spoil); 5] = [
-        ("queue_bytes_max", |l| {
-            l.queue_bytes_max = BULK_FRAME_BYTES_MAX
-        }),
-        ("inbound_bytes_max", |l| {
-            l.inbound_bytes_max = BULK_FRAME_BYTES_MAX
-        }),
-        ("ping_interval", |l| l.ping_interval = Duration::ZERO),
-        ("silence_max", |l| l.silence_max = l.ping_interval),
-        ("backoff_max", |l| l.backoff_max = Duration::ZERO),
-    ];
-    for (name, spoil) in bounds {
-        let mut options = options(1, socket().0, vec![]);
-        spoil(&mut options.limits);
-        let error = Net::start(Default::default(), options, |_| {}, |_| {}).expect_err(name);
-        assert!(error.to_string().contains(name), "{error}");
-    }
 }
 
 #[test]

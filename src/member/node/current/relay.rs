@@ -137,7 +137,7 @@ impl<'a> Relay<'a> {
         self.with_inbox(|inbox| inbox.awaited.extend(&peers));
         let peers: Vec<PeerId> = peers.iter().map(|peer| peer.0).collect();
         let request = Frame::Request(self.id).to_bytes();
-        let _took = self.net.broadcast(&peers, Lane::Votes, request);
+        self.net.broadcast(&peers, Lane::Votes, request);
     }
 
     /// Returns a peer that has attested a height above our `position`.

@@ -113,7 +113,7 @@ impl Directory {
                     continue;
                 };
                 if let Some(frame) = state.respond(peer, &summary) {
-                    let _took = net.broadcast(&[peer], Lane::Bulk, frame);
+                    net.send(peer, Lane::Bulk, frame);
                 }
             }
             state.retain_peers(|peer| net.is_up(peer));
@@ -128,7 +128,7 @@ impl Directory {
             let mut due = &peers - &informed;
             due.extend(state.take_differing());
             let frame = state.offer().summary_frame();
-            let _took = net.broadcast(&Vec::from_iter(due), Lane::Bulk, frame);
+            net.broadcast(&Vec::from_iter(due), Lane::Bulk, frame);
             announced = summary;
             informed = peers;
 

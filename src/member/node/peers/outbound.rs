@@ -9,7 +9,7 @@ use consortium_replica::{Lane, Message};
 pub(crate) fn send(net: &Net, to: &[MemberId], message: &Message, frame: Bytes) {
     let peers: Vec<net::PeerId> = to.iter().map(|member| member.0).collect();
     // The network counts the messages that a full queue drops, and the protocols resend them.
-    let _took = net.broadcast(&peers, lane(message), frame);
+    net.broadcast(&peers, lane(message), frame);
 }
 
 /// Sends a message of the gossip protocol (overlay). It uses UDP if `may_be_lost` is set and UDP
