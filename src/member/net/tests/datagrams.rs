@@ -418,10 +418,7 @@ fn any_two_offers_agree_on_what_both_have() {
         (Some("a"), true),
         (Some("b"), true),
     ];
-    let end = |(name, has_datagrams)| {
-        let identity = tls::Identity::new(&secret(1), chain(1)).expect("an ed25519 key");
-        identity.offering(name, has_datagrams)
-    };
+    let end = |(name, has_datagrams)| identity(1).offering(name, has_datagrams);
     for (first, second) in offers.iter().flat_map(|a| offers.map(|b| (*a, b))) {
         let (listener, offered) = (end(first), end(second).protocols(Lane::Bulk));
         let mut names = listener.protocols(Lane::Bulk).into_iter();

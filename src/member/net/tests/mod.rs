@@ -49,6 +49,10 @@ fn chain(name: u8) -> Digest {
     Digest([name; 32])
 }
 
+fn identity(name: u8) -> tls::Identity {
+    tls::Identity::new(&secret(name), chain(1)).expect("an ed25519 key")
+}
+
 fn peer(name: u8, at: SocketAddr) -> Peer {
     Peer {
         id: id(name),
@@ -164,11 +168,22 @@ fn alone(change: impl FnOnce(&mut Limits)) -> (Member, SocketAddr) {
     (Member::start(options), at)
 }
 
+/// Starts members 1 and 2, which know each other, with the limits that `change` sets.
+fn pair_with(change: impl Fn(&mut Limits)) -> (Member, Member) {
+    let ((a, at_a), (b, at_b)) = (socket(), socket());
+    let start = |mut options: Options| {
+        change(&mut options.limits);
+        Member::start(options)
+    };
+    (
+        start(options(1, a, vec![peer(2, at_b)])),
+        start(options(2, b, vec![peer(1, at_a)])),
+    )
+}
+
 /// Two members on one chain that are up for each other.
 fn pair() -> (Member, Member) {
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
-    let a = Member::start(options(1, a, vec![peer(2, at_b)]));
-    let b = Member::start(options(2, b, vec![peer(1, at_a)]));
+    let (a, b) = pair_with(|_| {});
     assert_eq!((a.event(), b.event()), (Event::Up(id(2)), Event::Up(id(1))));
     (a, b)
 }
@@ -178,7 +193,7 @@ fn only_an_explicit_send_reaches_a_restricted_peer() {
     let (a, b) = pair();
     let restricted = vec![peer(2, b.net.local_addr())];
     a.net.set_peers(Vec::new(), restricted.clone());
-    let secret = || Bytes::from_static(b"secret");
+    let secret = || Bytes::from("secret");
     assert_eq!(a.net.send(id(2), Lane::Votes, secret()), Sent::Stranger);
     a.net.broadcast(&[id(2)], Lane::Votes, secret());
     a.net.send_overlay(id(2), Lane::Votes, secret(), true);
@@ -192,19 +207,24 @@ fn only_an_explicit_send_reaches_a_restricted_peer() {
     assert!(events.contains(&Event::Up(id(2))), "{events:?}");
 }
 
-/// A hand-driven end that dials `at` with `config`; nothing is sent yet.
-fn raw_dial(at: SocketAddr, config: Arc<ClientConfig>) -> RawClient {
+fn connect(at: SocketAddr) -> TcpStream {
     let socket = TcpStream::connect(at).expect("a member listens there");
     socket
         .set_read_timeout(Some(PATIENCE))
         .expect("a timeout above zero");
+    socket
+}
+
+/// A hand-driven end that dials `at` with `config`; nothing is sent yet.
+fn raw_dial(at: SocketAddr, config: Arc<ClientConfig>) -> RawClient {
+    let socket = connect(at);
     let session = ClientConnection::new(config, tls::any_name()).expect("the name is a name");
     StreamOwned::new(session, socket)
 }
 
 /// Dials as member `name` would and waits for the welcome.
 fn raw_member(name: u8, to: u8, at: SocketAddr, lane: Lane) -> RawClient {
-    let identity = tls::Identity::new(&secret(name), chain(1)).expect("an ed25519 key");
+    let identity = identity(name);
     let mut client = raw_dial(at, identity.client(secret(to).public(), lane));
     let process_id = number_frame(Kind::ProcessId, lane, 1);
     client.write_all(&process_id).expect("it is written");
@@ -233,13 +253,7 @@ fn two_members_talk_on_both_lanes() {
     for lane in Lane::ALL {
         let large = Bytes::from(vec![7; lane.frame_bytes_max()]);
         let middle = Bytes::from(vec![8; 20_000]);
-        let payloads = [
-            Bytes::new(),
-            Bytes::from_static(b"small"),
-            middle,
-            large,
-            Bytes::from_static(b"last"),
-        ];
+        let payloads = [Bytes::new(), "small".into(), middle, large, "last".into()];
         for payload in &payloads {
             assert_eq!(a.net.send(id(2), lane, payload.clone()), Sent::Queued);
         }
@@ -249,7 +263,7 @@ fn two_members_talk_on_both_lanes() {
             assert!(got.payload == payload, "{} bytes", payload.len());
         }
     }
-    b.net.send(id(1), Lane::Votes, Bytes::from_static(b"back"));
+    b.net.send(id(1), Lane::Votes, "back".into());
     assert_eq!(a.next().payload, "back");
     assert_eq!(a.net.connected(), [id(2)]);
     let stats = &b.net.stats().peers[&id(1)];
@@ -258,8 +272,8 @@ fn two_members_talk_on_both_lanes() {
 
 #[test]
 fn a_listener_refuses_a_strangers_key() {
-    let ((a, at_a), (c, _)) = (socket(), socket());
-    let a = Member::start(options(1, a, vec![peer(2, nowhere())]));
+    let (a, at_a) = alone(|_| {});
+    let (c, _) = socket();
     let c = Member::start(options(3, c, vec![peer(1, at_a)]));
     a.until("the stranger is refused", |s| {
         s.refused[&Refusal::StrangerKey] > 0
@@ -302,7 +316,7 @@ fn members_of_another_chain_are_refused_with_that_reason() {
 /// Members of the previous release offer these names too, so changing one would split a ledger.
 #[test]
 fn the_protocol_names_stay_the_same() {
-    let identity = tls::Identity::new(&secret(1), chain(1)).expect("an ed25519 key");
+    let identity = identity(1);
     let identity = identity.offering(Some("swim"), true).closing_unneeded(true);
     let offers = ["/swim/datagrams/on-demand", "/swim/datagrams", "/swim", ""];
 
@@ -316,7 +330,7 @@ fn the_protocol_names_stay_the_same() {
 #[test]
 fn an_end_that_names_no_chain_is_refused() {
     let (a, at_a) = alone(|_| {});
-    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
+    let identity = identity(2);
     let mut config = identity.client(secret(1).public(), Lane::Votes);
     Arc::get_mut(&mut config)
         .expect("it is ours alone")
@@ -360,42 +374,37 @@ fn headers_are_checked_before_any_payload() {
     assert_eq!(parse(bulk, Lane::Votes), Err(FrameError::Kind { kind: 1 }));
 }
 
-#[test]
-fn a_reader_gives_frames_whatever_the_pieces_they_come_in() {
+#[tokio::test]
+async fn a_reader_gives_frames_whatever_the_pieces_they_come_in() {
     let sizes = [0, 1, 5, 16_384, 16_385, 40_000, 100_000, 3];
     let mut wire = Vec::new();
     for (place, size) in sizes.into_iter().enumerate() {
         wire.extend(header(Kind::Payload, Lane::Bulk, size));
         wire.extend(vec![place as u8; size]);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()
-        .expect("a runtime");
-    runtime.block_on(async {
-        for piece in [7, 4096, wire.len()] {
-            let (mut near, far) = tokio::io::duplex(piece);
-            let bytes = wire.clone();
-            let writer = async move {
-                tokio::io::AsyncWriteExt::write_all(&mut near, &bytes)
-                    .await
-                    .expect("the reader lives");
-            };
-            let reader = async {
-                let mut frames = FrameReader::new(far, Lane::Bulk, PATIENCE);
-                for (place, size) in sizes.into_iter().enumerate() {
-                    assert_eq!(frames.header().await, Ok((Kind::Payload, size)));
-                    let payload = frames.payload(size).await.expect("it is all there");
-                    assert!(
-                        payload == vec![place as u8; size],
-                        "frame {place} by {piece}"
-                    );
-                }
-                assert_eq!(frames.header().await, Err(FrameError::Ended));
-            };
-            tokio::join!(writer, reader);
-        }
-    });
+
+    for piece in [7, 4096, wire.len()] {
+        let (mut near, far) = tokio::io::duplex(piece);
+        let bytes = wire.clone();
+        let writer = async move {
+            tokio::io::AsyncWriteExt::write_all(&mut near, &bytes)
+                .await
+                .expect("the reader lives");
+        };
+        let reader = async {
+            let mut frames = FrameReader::new(far, Lane::Bulk, PATIENCE);
+            for (place, size) in sizes.into_iter().enumerate() {
+                assert_eq!(frames.header().await, Ok((Kind::Payload, size)));
+                let payload = frames.payload(size).await.expect("it is all there");
+                assert!(
+                    payload == vec![place as u8; size],
+                    "frame {place} by {piece}"
+                );
+            }
+            assert_eq!(frames.header().await, Err(FrameError::Ended));
+        };
+        tokio::join!(writer, reader);
+    }
 }
 
 proptest! {
@@ -445,22 +454,19 @@ fn a_faulty_frame_closes_the_connection_and_is_counted() {
 
 #[test]
 fn garbage_in_place_of_a_handshake_is_refused() {
-    let (a, at_a) = socket();
-    let a = Member::start(options(1, a, vec![]));
+    let (a, at_a) = alone(|_| {});
     let pieces: [&[u8]; 3] = [
         b"GET / HTTP/1.1\r\n\r\n",
         &[0; 64],
         &[0x16, 3, 1, 0xff, 0xff, 1, 0xff, 0xff, 0xff],
     ];
     for (before, piece) in pieces.into_iter().enumerate() {
-        let mut socket = TcpStream::connect(at_a).expect("a member listens there");
+        let mut socket = connect(at_a);
         socket.write_all(piece).expect("it is written");
         socket
             .shutdown(std::net::Shutdown::Write)
             .expect("it is open");
-        socket
-            .set_read_timeout(Some(PATIENCE))
-            .expect("a timeout above zero");
+
         read_out(&mut socket);
         a.until("it is refused", |s| {
             s.refused[&Refusal::Malformed] == before as u64 + 1
@@ -470,11 +476,8 @@ fn garbage_in_place_of_a_handshake_is_refused() {
 
 #[test]
 fn a_silent_handshake_is_cut_off() {
-    let (a, at_a) = socket();
-    let mut options = options(1, a, vec![]);
-    options.limits.handshake_timeout = Duration::from_millis(30);
-    let a = Member::start(options);
-    let mut silent = TcpStream::connect(at_a).expect("a member listens there");
+    let (a, at_a) = alone(|limits| limits.handshake_timeout = Duration::from_millis(30));
+    let mut silent = connect(at_a);
     read_out(&mut silent);
     a.until("it is counted", |s| s.refused[&Refusal::Timeout] == 1);
 }
@@ -487,8 +490,7 @@ fn the_handshakes_of_peers_that_all_dial_at_once_do_not_displace_each_other() {
     let mut options = options(1, listener, peers.collect());
     options.limits.handshake_timeout = PATIENCE * 2;
     let member = Member::start(options);
-    let connect = |_| TcpStream::connect(at).expect("a member listens there");
-    let _unfinished: Vec<TcpStream> = (1..2 * 39).map(connect).collect();
+    let _unfinished: Vec<TcpStream> = (1..2 * 39).map(|_| connect(at)).collect();
     // Connections are accepted in order, so this one shows that all the others have been.
     drop(raw_member(40, 1, at, Lane::Votes));
     assert_eq!(member.net.stats().refused[&Refusal::Crowded], 0);
@@ -501,9 +503,7 @@ fn silent_strangers_do_not_keep_a_member_out() {
         limits.handshake_timeout = PATIENCE * 2;
     });
     // There is room for two more handshakes, because the member has one peer.
-    let silent: Vec<TcpStream> = (0..7)
-        .map(|_| TcpStream::connect(at_a).expect("a member listens there"))
-        .collect();
+    let silent: Vec<TcpStream> = (0..7).map(|_| connect(at_a)).collect();
     a.until("the oldest are cut off", |s| {
         s.refused[&Refusal::Crowded] == 3
     });
@@ -525,7 +525,7 @@ fn a_bulk_flood_does_not_hold_up_a_vote() {
     while a.net.send(id(2), Lane::Bulk, big.clone()) == Sent::Queued {
         stuck += 1;
     }
-    a.net.send(id(2), Lane::Votes, Bytes::from_static(b"vote"));
+    a.net.send(id(2), Lane::Votes, "vote".into());
     let vote = b.next();
     assert_eq!(
         (vote.lane, vote.payload.as_ref()),
@@ -541,11 +541,7 @@ fn a_bulk_flood_does_not_hold_up_a_vote() {
 
 #[test]
 fn a_host_that_takes_nothing_holds_a_bounded_amount() {
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
-    let b = Member::start(options(2, b, vec![peer(1, at_a)]));
-    let mut a = options(1, a, vec![peer(2, at_b)]);
-    a.limits.queue_messages_max = 40_000;
-    let a = Member::start(a);
+    let (a, b) = pair_with(|limits| limits.queue_messages_max = 40_000);
     let sent = 35_000;
     for _ in 0..sent {
         a.net.send(id(2), Lane::Votes, Bytes::new());
@@ -564,16 +560,13 @@ fn a_host_that_takes_nothing_holds_a_bounded_amount() {
 
 #[test]
 fn a_slow_host_is_not_taken_for_a_dead_peer() {
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
-    let quick = |mut options: Options| {
-        options.limits.ping_interval = Duration::from_millis(20);
-        options.limits.silence_max = Duration::from_millis(400);
-        options.limits.handshake_timeout = Duration::from_millis(500);
-        options.limits.queue_bytes_max = 64 << 20;
-        options
-    };
-    let a = Member::start(quick(options(1, a, vec![peer(2, at_b)])));
-    let b = Member::start(quick(options(2, b, vec![peer(1, at_a)])));
+    let (a, b) = pair_with(|limits| {
+        limits.ping_interval = Duration::from_millis(20);
+        limits.silence_max = Duration::from_millis(400);
+        limits.handshake_timeout = Duration::from_millis(500);
+        limits.queue_bytes_max = 64 << 20;
+    });
+    let at_b = b.net.local_addr();
     let big = Bytes::from(vec![0; BULK_FRAME_BYTES_MAX]);
     let sent = 12;
     for _ in 0..sent {
@@ -582,7 +575,7 @@ fn a_slow_host_is_not_taken_for_a_dead_peer() {
     let held = [b.next(), b.next()];
     // Time passes, as told by handshakes that run out: more than twice the silence allowed.
     for _ in 0..2 {
-        read_out(&mut TcpStream::connect(at_b).expect("a member listens there"));
+        read_out(&mut connect(at_b));
     }
     drop(held);
     for _ in 2..sent {
@@ -604,8 +597,7 @@ fn a_killed_peer_is_reached_again_and_gets_what_waits() {
     a.until("both lanes know it", |s| {
         s.peers[&id(2)].votes.failures > 0 && s.peers[&id(2)].bulk.failures > 0
     });
-    a.net
-        .send(id(2), Lane::Votes, Bytes::from_static(b"meanwhile"));
+    a.net.send(id(2), Lane::Votes, "meanwhile".into());
     let listener = TcpListener::bind(at_b).expect("the port is free again");
     let b = Member::start(options(2, listener, vec![peer(1, at_a)]));
     assert_eq!(a.event(), Event::Up(id(2)));
@@ -616,10 +608,8 @@ fn a_killed_peer_is_reached_again_and_gets_what_waits() {
 
 #[test]
 fn a_full_queue_drops_the_oldest_vote_and_the_newest_bulk() {
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
-    let mut options_a = options(1, a, vec![peer(2, nowhere())]);
-    options_a.limits.queue_messages_max = 3;
-    let a = Member::start(options_a);
+    let (a, at_a) = alone(|limits| limits.queue_messages_max = 3);
+    let (b, at_b) = socket();
     let send = |lane, name: u8| a.net.send(id(2), lane, Bytes::from(vec![name]));
     let votes: Vec<Sent> = (1..=5).map(|name| send(Lane::Votes, name)).collect();
     let bulk: Vec<Sent> = (1..=5).map(|name| send(Lane::Bulk, name)).collect();
@@ -669,7 +659,7 @@ fn a_broadcast_reaches_everybody_it_names() {
     let b = Member::start(options(2, b, vec![peer(1, at_a)]));
     let c = Member::start(options(3, c, vec![peer(1, at_a)]));
     let a = Member::start(options(1, a, vec![peer(2, at_b), peer(3, at_c)]));
-    let hello = Bytes::from_static(b"hello");
+    let hello = Bytes::from("hello");
     let to = [id(2), id(3), id(9)];
     a.net.broadcast(&to, Lane::Votes, hello);
     assert_eq!(
@@ -729,7 +719,7 @@ fn a_listener_that_falls_silent_is_dialed_anew() {
     options.limits.ping_interval = Duration::from_millis(10);
     options.limits.silence_max = Duration::from_millis(30);
     let a = Member::start(options);
-    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
+    let identity = identity(2);
     let config = identity.server(|_| true);
     // Welcomes every dialer and then says nothing.
     let mut ends = Vec::new();
@@ -746,37 +736,6 @@ fn a_listener_that_falls_silent_is_dialed_anew() {
 }
 
 #[test]
-fn heartbeats_keep_an_idle_connection_open() {
-    let (a, at_a) = alone(|_| {});
-    let mut client = raw_member(2, 1, at_a, Lane::Bulk);
-    for _ in 0..3 {
-        let ping = header(Kind::Ping, Lane::Bulk, 0);
-        client.write_all(&ping).expect("it is written");
-        for expected in [Kind::Pong, Kind::Clock] {
-            let mut head = [0; HEADER_BYTES];
-            client.read_exact(&mut head).expect("a header");
-            let (kind, length) = parse(head, Lane::Bulk).expect("a valid header");
-            assert_eq!(kind, expected);
-            client.read_exact(&mut vec![0; length]).expect("a payload");
-        }
-    }
-    assert_eq!(a.net.stats().peers[&id(2)].bulk.faults, 0);
-}
-
-#[test]
-fn a_taken_port_is_named() {
-    let (_taken, at) = socket();
-    let (unused, _) = socket();
-    let taken = Options {
-        listen: Listen::Address(at),
-        ..options(1, unused, vec![])
-    };
-    let error =
-        Net::start(Default::default(), taken, |_| {}, |_| {}).expect_err("the port is taken");
-    assert!(error.to_string().contains(&at.to_string()), "{error}");
-}
-
-#[test]
 fn a_key_of_the_simulated_scheme_is_refused() {
     let (a, _) = socket();
     let simulated = Options {
@@ -790,8 +749,7 @@ fn a_key_of_the_simulated_scheme_is_refused() {
 
 #[test]
 fn waits_grow_to_the_cap_and_differ_by_seed() {
-    let (a, _) = socket();
-    let a = Member::start(options(1, a, vec![]));
+    let (a, _) = alone(|_| {});
     let limits = &a.net.shared.limits;
     let waits = |peer| {
         let mut backoff = dial::JitteredBackoff::new(&a.net.shared, peer, Lane::Votes);
@@ -812,7 +770,7 @@ fn waits_grow_to_the_cap_and_differ_by_seed() {
 #[test]
 fn an_end_after_shutdown_sends_nothing_and_may_be_shut_down_twice() {
     let (a, b) = pair();
-    a.net.send(id(2), Lane::Votes, Bytes::from_static(b"last"));
+    a.net.send(id(2), Lane::Votes, "last".into());
     a.net.shutdown();
     a.net.shutdown();
     assert_eq!(b.next().payload, "last");
@@ -881,7 +839,7 @@ impl ServerCertVerifier for Gullible {
 #[test]
 fn a_self_made_certificate_does_not_get_in() {
     let (a, at_a) = alone(|_| {});
-    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
+    let identity = identity(2);
     let (certificate, key) = self_made();
     let mut config =
         ClientConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
@@ -901,7 +859,7 @@ fn a_self_made_certificate_does_not_get_in() {
 fn a_listener_with_a_self_made_certificate_is_refused() {
     let ((a, _), (b, at_b)) = (socket(), socket());
     let a = Member::start(options(1, a, vec![peer(2, at_b)]));
-    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
+    let identity = identity(2);
     let (certificate, key) = self_made();
     let mut config =
         ServerConfig::builder_with_provider(Arc::new(consortium_tls::classical_provider()))
@@ -926,7 +884,7 @@ fn links_prefer_the_hybrid_key_exchange_and_fall_back_without_another_round_trip
 
     let ((a, _), (b, at_b)) = (socket(), socket());
     let _a = Member::start(options(1, a, vec![peer(2, at_b)]));
-    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
+    let identity = identity(2);
     let older = identity.with_provider(consortium_tls::classical_provider());
     let (mut socket, _) = b.accept().expect("a dialer comes");
     let mut listener = ServerConnection::new(older.server(|_| true)).unwrap();

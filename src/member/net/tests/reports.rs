@@ -4,13 +4,7 @@ use super::*;
 
 #[test]
 fn a_report_arrives_within_its_bound_and_outlasts_the_link() {
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
-    let start = |name, listener, other| {
-        let mut options = options(name, listener, vec![other]);
-        options.limits.ping_interval = Duration::from_millis(20);
-        Member::start(options)
-    };
-    let (a, b) = (start(1, a, peer(2, at_b)), start(2, b, peer(1, at_a)));
+    let (a, b) = pair_with(|limits| limits.ping_interval = Duration::from_millis(20));
     let is = |net: &Net, report: &[u8]| {
         let presence = &net.presence()[&id(2)];
         presence.reach == Reach::Up && presence.report.as_deref() == Some(report)
@@ -32,12 +26,10 @@ fn a_report_arrives_while_the_queue_of_votes_is_never_empty() {
     // Together they are far more than the sockets and the receiver can buffer.
     const IN_FLIGHT: usize = 900;
     let payload = Bytes::from(vec![0; 128 << 10]);
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
-    let mut sender = options(1, a, vec![peer(2, at_b)]);
-    sender.limits.ping_interval = Duration::from_millis(20);
-    sender.limits.queue_bytes_max = 2 * IN_FLIGHT * payload.len();
-    let a = Member::start(sender);
-    let b = Member::start(options(2, b, vec![peer(1, at_a)]));
+    let (a, b) = pair_with(|limits| {
+        limits.ping_interval = Duration::from_millis(20);
+        limits.queue_bytes_max = 2 * IN_FLIGHT * payload.len();
+    });
     let send = || {
         let sent = a.net.send(id(2), Lane::Votes, payload.clone());
         assert_eq!(sent, Sent::Queued);
