@@ -90,10 +90,28 @@ pub fn start_all(dir: &Path, sockets: Vec<TcpListener>) -> Vec<Node> {
 
 /// Creates a ledger with a single member and starts that member.
 pub fn start_alone(parameters: Parameters) -> (tempfile::TempDir, Node) {
+    let (folder, mut nodes) = start_many(1, parameters);
+    (folder, nodes.remove(0))
+}
+
+/// Creates a ledger of `count` members and starts them.
+pub fn start_many(count: usize, parameters: Parameters) -> (tempfile::TempDir, Vec<Node>) {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let (mut sockets, _) = prepare_as(folder.path(), 1, 0, parameters);
-    let node = start(folder.path(), 0, sockets.pop()).expect("it starts");
-    (folder, node)
+    let (sockets, _) = prepare_as(folder.path(), count, 0, parameters);
+    let nodes = start_all(folder.path(), sockets);
+    (folder, nodes)
+}
+
+/// Starts the member `number` of the ledger in `folder` at the address in its settings.
+#[track_caller]
+pub fn resume(folder: &tempfile::TempDir, number: usize) -> Node {
+    start(folder.path(), number, None).expect("it starts")
+}
+
+/// Stops a member that must not have failed.
+#[track_caller]
+pub fn stop(node: Node) {
+    node.shutdown().expect("a clean end");
 }
 
 /// Starts the member that has the directory `dir`.

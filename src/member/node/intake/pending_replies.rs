@@ -539,28 +539,32 @@ impl State {
 mod tests {
     use std::sync::Arc;
 
-    use consortium_blocks::{Body, Genesis, LedgerRules, Transaction};
-    use consortium_committee::ViewId;
-    use consortium_replica::{Decided, Execution, Ledger};
+    use consortium_blocks::{Genesis, LedgerRules, Transaction};
+    use consortium_replica::Ledger;
 
     use super::*;
+    use crate::tests::empty_block;
 
-    fn empty_block(ledger: &mut Ledger) -> Applied {
-        let height = ledger.height().next();
-        ledger.begin(Decided {
-            height,
-            view: ViewId(0),
-            proposed_us: 0,
-            is_sealed: true,
-            body: Body::Transactions(Vec::new()),
-            groups: Vec::new(),
-        });
-        let execution = Execution {
-            height,
-            outcomes: Vec::new(),
-            state: None,
+    /// Lets `client` wait until the transactions with these `sequences` are ordered.
+    fn wait(
+        pending: &PendingReplies,
+        client: PublicKey,
+        digest: u8,
+        sequences: &[u64],
+    ) -> oneshot::Receiver<Result<Response, Refused>> {
+        let transaction = |&sequence: &u64| Transaction {
+            sequence,
+            expiry: Height(9),
+            operation: "a".into(),
         };
-        ledger.finish(execution).expect("no results are awaited")
+        let group = Group {
+            client,
+            digest: Digest([digest; 32]),
+            transactions: sequences.iter().map(transaction).collect(),
+        };
+        let (reply, response) = oneshot::channel();
+        assert!(pending.wait(&group, Promise::Ordered, reply));
+        response
     }
 
     #[test]
@@ -569,26 +573,16 @@ mod tests {
         let genesis = genesis.expect("a valid genesis file");
         for format in [2, 3] {
             let (pending, client) = (PendingReplies::default(), PublicKey(Digest([1; 32])));
-            let (reply, mut response) = oneshot::channel();
-            let group = Group {
-                client,
-                digest: Digest::ZERO,
-                transactions: vec![Transaction {
-                    sequence: 1,
-                    expiry: Height(9),
-                    operation: bytes::Bytes::from_static(b"a"),
-                }],
-            };
-            assert!(pending.wait(&group, Promise::Ordered, reply));
+            let mut response = wait(&pending, client, 0, &[1]);
             let mut ledger = Ledger::genesis(&genesis);
-            let mut switch = empty_block(&mut ledger);
+            let mut switch = empty_block(&mut ledger, &[]);
             let mut register = Arc::clone(ledger.register());
             Arc::make_mut(&mut register).switch_to(LedgerRules::new(format, 0), Height(2));
             switch.register = Some(register);
             pending.applied(&switch);
 
             pending.ordered(Height(2), &[(client, 1)]);
-            let mut next = empty_block(&mut ledger);
+            let mut next = empty_block(&mut ledger, &[]);
             next.answers.push(Answer {
                 client,
                 sequence: 1,
@@ -610,16 +604,8 @@ mod tests {
         let pending = PendingReplies::default();
         let digest = Digest([7; 32]);
         let [rejected, other] = [1, 2].map(|n| PublicKey(Digest([n; 32])));
-        let [mut first, mut second] = [rejected, other].map(|client| {
-            let (reply, response) = oneshot::channel();
-            let group = Group {
-                client,
-                digest,
-                transactions: Vec::new(),
-            };
-            assert!(pending.wait(&group, Promise::Ordered, reply));
-            response
-        });
+        let [mut first, mut second] =
+            [rejected, other].map(|client| wait(&pending, client, 7, &[]));
         pending.denied(&digest, &rejected, Denied::Busy { retry_after_ms: 1 });
         assert!(matches!(first.try_recv(), Ok(Err(_))));
         assert!(matches!(
@@ -631,21 +617,8 @@ mod tests {
     #[test]
     fn submissions_that_share_transactions_are_each_answered_when_all_of_theirs_are_ordered() {
         let (pending, client) = (PendingReplies::default(), PublicKey(Digest([1; 32])));
-        let transaction = |sequence| Transaction {
-            sequence,
-            expiry: Height(9),
-            operation: bytes::Bytes::from_static(b"a"),
-        };
-        let mut responses = [[1, 2], [2, 3], [3, 1]].map(|sequences| {
-            let (reply, response) = oneshot::channel();
-            let group = Group {
-                client,
-                digest: Digest([sequences[0] as u8; 32]),
-                transactions: sequences.map(transaction).into(),
-            };
-            assert!(pending.wait(&group, Promise::Ordered, reply));
-            response
-        });
+        let mut responses = [[1, 2], [2, 3], [3, 1]]
+            .map(|sequences| wait(&pending, client, sequences[0] as u8, &sequences));
         let mut answered = || {
             responses.each_mut().map(|response| {
                 let response = response.try_recv().ok()?.expect("it is not rejected");

@@ -128,15 +128,15 @@ mod tests {
     use std::collections::BTreeMap;
 
     use bytes::Bytes;
-    use consortium_blocks::{BatchRef, Body};
-    use consortium_committee::ViewId;
+
     use consortium_crypto::{Digest, Domain};
     use consortium_datadir::store::table_writer::Boundary;
     use consortium_datadir::testing::World;
     use consortium_host::recovery::Database;
-    use consortium_replica::{Decided, Execution, Ledger};
+    use consortium_replica::Ledger;
 
     use super::*;
+    use crate::tests::empty_block;
 
     #[test]
     fn a_batch_that_a_block_above_the_snapshot_names_again_counts_still() {
@@ -144,24 +144,8 @@ mod tests {
         let mut ledger = Ledger::genesis(&world.genesis);
         let batches = [&b"once"[..], b"twice"];
         let [once, twice] = batches.map(|bytes| Digest::of(Domain::Batch, bytes));
-        let blocks = [(1, vec![once, twice]), (2, vec![twice])].map(|(height, named)| {
-            let height = Height(height);
-            ledger.begin(Decided {
-                height,
-                view: ViewId(0),
-                proposed_us: 5,
-                is_sealed: true,
-                body: Body::Transactions(named.into_iter().map(BatchRef::Named).collect()),
-                groups: Vec::new(),
-            });
-            let (outcomes, state) = (Vec::new(), None);
-            let executed = ledger.finish(Execution {
-                height,
-                outcomes,
-                state,
-            });
-            Record::Block(executed.expect("no operation").block)
-        });
+        let blocks = [&[once, twice][..], &[twice]]
+            .map(|named| Record::Block(empty_block(&mut ledger, named).block));
         let (index, positions) = world.indexed(&blocks);
         let saved = Position { file: 0, offset: 0 };
         let start = Position { file: 0, offset: 1 };

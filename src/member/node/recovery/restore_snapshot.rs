@@ -288,14 +288,3 @@ fn fill(
     tables.commit(batch)?;
     Ok(tables.flush()?)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_restore_that_was_ended_is_not_a_fault() {
-        let error = NodeError::from(RestoreSnapshotError::Ended);
-        assert!(matches!(error, NodeError::Ended), "{error}");
-    }
-}

@@ -28,8 +28,8 @@ use consortium_storage::{Direction, Range, write_sealed};
 use futures_util::StreamExt;
 
 use crate::testing::{
-    PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_all, start_alone,
-    start_in, verified_in,
+    PATIENCE, admitted, client, executed, prepare_as, put_bytes, resume, start, start_all,
+    start_alone, start_in, start_many, stop, verified_in, wait_until_executed,
 };
 use crate::{Handle, Node, Promise};
 
@@ -72,6 +72,12 @@ async fn put_paced(node: &Node, sequence: u64, value: &[u8]) {
     tokio::time::timeout(SNAPSHOT_WAIT, may_write).await.ok();
 
     put_bytes(node, sequence, value, Promise::Durable).await;
+}
+
+/// Like [`fill`], for the only member of a ledger.
+pub(super) async fn fill_alone(node: &Node, from: u64) -> u64 {
+    let dir = node.handle.parts.dir.clone();
+    fill(std::slice::from_ref(node), &[dir], from).await
 }
 
 /// Writes until the log of every member begins at a later file.
@@ -221,14 +227,14 @@ async fn told_of_divergence(handle: &Handle, height: Height) {
 async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
     let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let nodes = [node];
-    let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
-    let answer = put_bytes(&nodes[0], last, &vec![last as u8; VALUE], Promise::Durable).await;
+
+    let last = fill_alone(&node, 1).await;
+    let answer = put_bytes(&node, last, &vec![last as u8; VALUE], Promise::Durable).await;
     let answer = executed(&answer).clone();
-    told(&nodes[0]).await;
-    let [node] = nodes;
+    told(&node).await;
+
     assert!(verified_in(dir.clone()).height > Height(0), "while it runs");
-    node.shutdown().expect("a clean end");
+    stop(node);
     let verdict = verified_in(dir.clone());
     assert!(
         verdict.notes.iter().any(|note| note.contains("pruned")),
@@ -247,7 +253,7 @@ async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
             &answer,
             "{how}: asked again it gives the same answer"
         );
-        node.shutdown().expect("a clean end");
+        stop(node);
         let verdict = verified_in(dir.clone());
         assert!(verdict.height >= answer.height, "{how}");
     }
@@ -255,18 +261,14 @@ async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn four_members_take_the_same_checkpoints_and_a_flipped_bit_in_one_is_named() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, _) = prepare_as(folder.path(), 4, 0, parameters());
-    let nodes = start_all(folder.path(), sockets);
+    let (folder, nodes) = start_many(4, parameters());
     let dirs: Vec<_> = (0..4)
         .map(|number| member_dir(folder.path(), number))
         .collect();
     tokio::time::timeout(4 * PATIENCE, fill(&nodes, &dirs, 1))
         .await
         .expect("in time");
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
     for dir in &dirs {
         verified_in(dir.clone());
     }
@@ -329,14 +331,8 @@ async fn start_behind(dir: &Path, socket: Option<TcpListener>) -> Node {
         .await
         .expect("it finds in time that it is too far behind");
     assert!(node.restarts(), "blocks that it lacks are pruned, or many");
-    node.shutdown().expect("a clean end");
+    stop(node);
     start_in(dir, None).expect("it starts from a checkpoint")
-}
-
-async fn follows(node: &Node, count: u64) {
-    let mut grown = node.handle().executed();
-    let follows = tokio::time::timeout(PATIENCE, grown.wait_for(|have| *have >= count));
-    follows.await.expect("in time").expect("it runs");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -346,7 +342,7 @@ async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
     let mut nodes = start_all(folder.path(), sockets);
     let away = nodes.pop().expect("four run");
     put_bytes(&nodes[0], 1, b"early", Promise::Durable).await;
-    away.shutdown().expect("a clean end");
+    stop(away);
     let dirs: Vec<_> = (0..3)
         .map(|number| member_dir(folder.path(), number))
         .collect();
@@ -354,10 +350,10 @@ async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
 
     let dir = observer_dir(folder.path(), 0);
     let observer = start_behind(&dir, watching.pop()).await;
-    follows(&observer, last).await;
+    wait_until_executed(&observer, last).await;
     let lagging = member_dir(folder.path(), 3);
     let back = start_behind(&lagging, None).await;
-    follows(&back, last).await;
+    wait_until_executed(&back, last).await;
 
     nodes.push(back);
     for sequence in last + 1..last + 9 {
@@ -368,11 +364,9 @@ async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
         .value(b"key".to_vec().into(), Proving::WithViews)
         .await;
     assert_eq!(value.expect("certified").value.as_deref(), Some("late"));
-    follows(&observer, last + 8).await;
-    observer.shutdown().expect("a clean end");
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    wait_until_executed(&observer, last + 8).await;
+    stop(observer);
+    nodes.into_iter().for_each(stop);
     for dir in dirs {
         verified_in(dir);
     }
@@ -397,7 +391,7 @@ async fn far_behind(folder: &Path, keeps: usize) -> (Vec<Node>, u64) {
     let mut nodes = start_all(folder, sockets);
     let away = nodes.pop().expect("four run");
     put_bytes(&nodes[0], 1, b"early", Promise::Durable).await;
-    away.shutdown().expect("a clean end");
+    stop(away);
     let write = async |sequence: u64| {
         let node = &nodes[usize::try_from(sequence).expect("small") % nodes.len()];
         let value = vec![sequence as u8; VALUE];
@@ -423,9 +417,7 @@ async fn far_behind(folder: &Path, keeps: usize) -> (Vec<Node>, u64) {
 }
 
 async fn ends_well(folder: &Path, nodes: Vec<Node>) {
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
     for number in 0..4 {
         verified_in(member_dir(folder, number));
     }
@@ -437,7 +429,7 @@ async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut nodes, last) = far_behind(folder.path(), 3).await;
     let back = start_behind(&member_dir(folder.path(), 3), None).await;
-    follows(&back, last).await;
+    wait_until_executed(&back, last).await;
     nodes.push(back);
     // A running member briefly has one more snapshot, and deletes files while we read them.
     ends_well(folder.path(), nodes).await;
@@ -458,8 +450,8 @@ async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_
 async fn who_keeps_all_blocks_takes_them_though_a_checkpoint_is_shorter() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut nodes, last) = far_behind(folder.path(), 4).await;
-    let back = start(folder.path(), 3, None).expect("it starts");
-    follows(&back, last).await;
+    let back = resume(&folder, 3);
+    wait_until_executed(&back, last).await;
     assert!(!back.restarts());
     let first = back.handle().block(Height(1)).expect("a disk that reads");
     assert!(first.is_some(), "it keeps all of them");
@@ -481,20 +473,18 @@ fn start_awaiting(folder: &Path, block_ref: BlockRef) -> Result<Node, String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (folder, node) = start_alone(Parameters::default());
     let dir = folder.path();
-    let socket = prepare_as(dir, 1, 0, Parameters::default()).0.pop();
-    let node = start(dir, 0, socket).expect("it starts");
     put_bytes(&node, 1, b"early", Promise::Durable).await;
     let block = node.handle().block(Height(1)).expect("a disk that reads");
     let (height, digest) = (Height(1), block.expect("it is here").header.digest());
-    node.shutdown().expect("a clean end");
+    stop(node);
     let anchor = member_dir(dir, 0).join("data/bootstrap/anchor");
 
     // One that it came to before.
     let node = start_awaiting(dir, BlockRef { height, digest }).expect("it is that block");
     assert!(!anchor.exists(), "there is nothing to wait for");
-    node.shutdown().expect("a clean end");
+    stop(node);
     let other = Digest([7; 32]);
     let why = start_awaiting(
         dir,
@@ -519,7 +509,7 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
     let node = start_awaiting(dir, tip).expect("it may still come");
     let height = node.handle().tip().header.height;
     assert!(anchor.exists());
-    node.shutdown().expect("a clean end");
+    stop(node);
     let next = BlockRef {
         height: height.next(),
         digest: other,
@@ -579,22 +569,22 @@ async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
     };
     proved(&handle).await;
     drop(handle);
-    node.shutdown().expect("a clean end");
+    stop(node);
     // Pruning runs beside the writes, so those above can have filled further tiles of 256 receipts.
     let first_tile = tiles_in(&dir)[0];
     let full_tiles = last / 256;
     assert!((3..=full_tiles).contains(&first_tile), "{first_tile}");
     verified_in(dir.clone());
 
-    let node = start(folder.path(), 0, None).expect("it starts");
+    let node = resume(&folder, 0);
     proved(&node.handle()).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
 
     fs::remove_dir_all(dir.join("data/tables")).expect("removed");
-    let node = start(folder.path(), 0, None).expect("it starts from a snapshot");
+    let node = resume(&folder, 0);
     last += 1;
     put_bytes(&node, last, &[1], Promise::Durable).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
     verified_in(dir.clone());
 }
 
@@ -605,15 +595,11 @@ fn first_block(handle: &Handle) -> Option<Height> {
 
 /// The lowest height of a row of `table` in the tables of a member that has ended.
 fn lowest_row(dir: &Path, table: &str) -> u64 {
-    let tables = open_redb(&dir.join("data/tables"));
-    let rows = tables.scan(table, &Range::all(), Direction::Forward, 1);
-    let (key, _) = rows.expect("readable").pop().expect("a row");
-    u64::from_be_bytes(key[..].try_into().expect("a height"))
+    super::first_number(&*open_redb(&dir.join("data/tables")), table)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_certificate_that_opened_the_view_outlives_its_block_and_is_no_damage() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
     let parameters = Parameters {
         views: ViewRules {
             rotation_blocks: 0,
@@ -622,9 +608,8 @@ async fn the_certificate_that_opened_the_view_outlives_its_block_and_is_no_damag
         },
         ..parameters()
     };
-    prepare_as(folder.path(), 1, 0, parameters);
+    let (folder, mut node) = start_alone(parameters);
     let dir = member_dir(folder.path(), 0);
-    let mut node = start(folder.path(), 0, None).expect("it starts");
     // One change of view and no other, so that pruning passes its block however late it comes.
     let handle = node.handle();
     let renew = Transaction {
@@ -651,12 +636,12 @@ async fn the_certificate_that_opened_the_view_outlives_its_block_and_is_no_damag
         for sequence in sequences.by_ref().take(12) {
             put_bytes(&node, sequence, &[1; VALUE], Promise::Durable).await;
         }
-        node.shutdown().expect("a clean end");
+        stop(node);
         verified_in(dir.clone());
         if lowest_row(&dir, "certificates") < lowest_row(&dir, "blocks") {
             break;
         }
         assert!(!sequences.is_empty(), "the certificate is saved again");
-        node = start(folder.path(), 0, None).expect("it starts");
+        node = resume(&folder, 0);
     }
 }

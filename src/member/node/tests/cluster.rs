@@ -32,9 +32,9 @@ async fn one_member_commits_and_restarts() {
     let first = put(&node, 1, 1, Promise::Durable).await;
     let first = executed(&first).clone();
     let before = node.handle().tip();
-    node.shutdown().expect("a clean end");
+    stop(node);
 
-    let node = start(folder.path(), 0, None).expect("it starts again");
+    let node = resume(&folder, 0);
     let after = node.handle().tip();
     assert!(after.header.height >= before.header.height);
     let again = put(&node, 1, 1, Promise::Durable).await;
@@ -48,38 +48,9 @@ async fn one_member_commits_and_restarts() {
     assert_eq!(executed(&second).sequence, 1);
     let running = verified(folder.path(), 0);
     assert!(running.height >= Height(2) && running.notes[0].contains("process"));
-    node.shutdown().expect("a clean end");
+    stop(node);
     let ended = verified(folder.path(), 0);
     assert!(ended.height >= running.height && ended.signatures >= 2);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn four_members_commit_and_one_comes_back() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let sockets = prepare(folder.path(), 4);
-    let mut nodes = start_all(folder.path(), sockets);
-    for sequence in 1..=8 {
-        let node = &nodes[usize::try_from(sequence).expect("small") % 4];
-        let done = put(node, sequence, 1, Promise::Durable).await;
-        assert_eq!(executed(&done).sequence, sequence - 1);
-    }
-    nodes
-        .pop()
-        .expect("four run")
-        .shutdown()
-        .expect("a clean end");
-    for sequence in 9..=16 {
-        put(&nodes[0], sequence, 2, Promise::Durable).await;
-    }
-    nodes.push(start(folder.path(), 3, None).expect("it starts again"));
-    wait_until_executed(&nodes[3], 16).await;
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
-    for number in 0..4 {
-        let verdict = verified(folder.path(), number);
-        assert!(verdict.height > Height(0) && verdict.signatures > 16);
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -105,16 +76,14 @@ async fn an_observer_follows_serves_and_passes_submissions_on() {
         .await;
     assert_eq!(value.expect("certified").value, Some("07".to_owned()));
 
-    observer.shutdown().expect("a clean end");
+    stop(observer);
     put(&nodes[0], 3, 8, Promise::Durable).await;
     // It promises nothing, so it may lose what it had.
     std::fs::remove_dir_all(dir.join("data")).expect("wiped");
     let observer = start_in(&dir, None).expect("it starts again");
     wait_until_executed(&observer, 3).await;
-    observer.shutdown().expect("a clean end");
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    stop(observer);
+    nodes.into_iter().for_each(stop);
     assert!(verified_in(dir).height > Height(0));
 }
 
@@ -155,10 +124,10 @@ async fn a_timeout_that_no_batch_could_meet_is_refused_at_start_with_what_works(
 }
 
 /// A copy of a member's directory as a kill would leave it.
-fn killed(folder: &Path, name: &str) -> tempfile::TempDir {
+fn killed(folder: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().expect("a temporary folder");
     let from = init::member_dir(folder, 0);
-    copy_all(&from, &copy.path().join(name));
+    copy_all(&from, &copy.path().join("member-0"));
     copy
 }
 
@@ -170,13 +139,10 @@ async fn what_was_acknowledged_survives_a_kill_with_and_without_tables() {
         let done = put(&node, sequence, 1, Promise::Durable).await;
         before.push(executed(&done).clone());
     }
-    let copies = [
-        ("as it was", killed(folder.path(), "member-0")),
-        ("without tables", killed(folder.path(), "member-0")),
-        ("with damaged tables", killed(folder.path(), "member-0")),
-    ];
+    let copies = ["as it was", "without tables", "with damaged tables"]
+        .map(|how| (how, killed(folder.path())));
     let tip = node.handle().tip();
-    node.shutdown().expect("a clean end");
+    stop(node);
     let tables = |copy: &tempfile::TempDir| copy.path().join("member-0/data/tables");
     std::fs::remove_dir_all(tables(&copies[1].1)).expect("removed");
     std::fs::write(tables(&copies[2].1).join("ENGINE"), "rubbish").expect("written");
@@ -190,7 +156,7 @@ async fn what_was_acknowledged_survives_a_kill_with_and_without_tables() {
         }
         let more = put(&node, 21, 1, Promise::Durable).await;
         assert_eq!(executed(&more).sequence, 20, "{how}");
-        node.shutdown().expect("a clean end");
+        stop(node);
     }
 }
 
@@ -251,7 +217,7 @@ async fn the_handle_answers_with_proofs_and_events() {
     let status = api::Host::status(&handle).await.expect("a status");
     assert!(status.tip.sequence >= 5);
     assert!(api::Host::metrics(&handle).contains("consortium_height"));
-    node.shutdown().expect("a clean end");
+    stop(node);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -276,7 +242,7 @@ async fn directories_that_do_not_fit_are_named() {
         .expect("the port is taken")
         .to_string();
     assert!(error.contains(&taken.to_string()), "{error}");
-    running.shutdown().expect("a clean end");
+    stop(running);
 
     std::fs::remove_dir_all(other.join("data")).expect("removed");
     copy_all(&one.join("data"), &other.join("data"));
@@ -304,7 +270,7 @@ async fn directories_that_do_not_fit_are_named() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_member_that_lost_its_log_does_not_vote_again() {
     let (folder, node) = start_alone(Parameters::default());
-    node.shutdown().expect("a clean end");
+    stop(node);
     let dir = init::member_dir(folder.path(), 0);
     std::fs::remove_dir_all(dir.join("data")).expect("wiped");
     match start(folder.path(), 0, None) {

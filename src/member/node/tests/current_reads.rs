@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use consortium_api::statements::{Attestation, Unverified};
 use consortium_api::{CurrentRead, Host, Refusal};
-use consortium_blocks::{Founder, Parameters, ViewRules, codec};
+use consortium_blocks::{Parameters, codec};
 use consortium_committee::{Ballot, Height, MemberId, ViewId, Vote};
 use consortium_crypto::Digest;
 use consortium_datadir::init::{member_dir, observer_dir};
@@ -23,7 +23,9 @@ use consortium_testing::until_async;
 
 use super::removal::until;
 use crate::current::frame::MARK;
-use crate::testing::{executed, prepare_as, put, start, start_all, start_alone, start_in};
+use crate::testing::{
+    executed, prepare_as, put, resume, start_all, start_alone, start_in, start_many, stop,
+};
 use crate::{Node, Promise};
 
 const NONCE: Digest = Digest([9; 32]);
@@ -86,20 +88,9 @@ async fn write(node: &Node, sequence: u64) -> Height {
     executed(&put(node, sequence, 1, Promise::Durable).await).height
 }
 
-fn stop(node: Node) {
-    node.shutdown().expect("a clean end");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lone_member_attests_its_last_write_in_every_view_and_after_a_restart() {
-    let views = ViewRules {
-        rotation_blocks: 8,
-        ..ViewRules::default()
-    };
-    let (folder, node) = start_alone(Parameters {
-        views,
-        ..Parameters::default()
-    });
+    let (folder, node) = start_alone(super::rotating(8));
     assert_eq!(own_attestation(&node).await.height, Height(0));
     until_confirmed(&node).await;
 
@@ -122,7 +113,7 @@ async fn a_lone_member_attests_its_last_write_in_every_view_and_after_a_restart(
     }
     stop(node);
 
-    let node = start(folder.path(), 0, None).expect("it starts again");
+    let node = resume(&folder, 0);
     assert!(relayed_height(&node, 1).await >= written);
     let metrics = node.handle().metrics();
     let complete = r#"consortium_current_reads_total{kind="relayed",outcome="complete"} 1"#;
@@ -212,7 +203,7 @@ async fn a_member_is_confirmed_only_with_a_quorum_and_shares_its_rounds() {
         assert!(!is_ready(node).await);
     }
 
-    nodes.push(start(folder.path(), 2, None).expect("it starts again"));
+    nodes.push(resume(&folder, 2));
     for node in &nodes {
         until_async("readiness", async || is_ready(node).await.then_some(())).await;
     }
@@ -264,21 +255,7 @@ fn withhold_headers(dir: &Path, address: SocketAddr, has_request: Arc<AtomicBool
         }
     };
 
-    let peer = |founder: &Founder| net::Peer {
-        id: MemberId::of(&founder.identity).0,
-        key: founder.identity,
-        address: founder.address.clone(),
-    };
-    let options = net::Options {
-        identity,
-        chain,
-        listen: net::Listen::Address(address),
-        peers: genesis.founders.iter().map(peer).collect(),
-        limits: net::Limits::default(),
-        seed: 0,
-    };
-    let net =
-        Arc::new(Net::start(Default::default(), options, on_frame, |_| {}).expect("it starts"));
+    let net = Arc::new(super::play(dir, net::Listen::Address(address), on_frame));
     started.get_or_init(|| Arc::downgrade(&net));
     net
 }
@@ -294,9 +271,7 @@ async fn until_uncertified(node: &Node) -> Height {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_member_that_has_signed_attests_only_once_it_has_the_certificate() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let (sockets, _) = prepare_as(folder.path(), 4, 0, Parameters::default());
-    let nodes = start_all(folder.path(), sockets);
+    let (folder, nodes) = start_many(4, Parameters::default());
     let first = write(&nodes[0], 1).await;
     let votes = |node: &Node| matches!(signed(node), Signed::UpTo { .. });
     let is_level = |node: &Node| votes(node) && certified(node) >= first;
@@ -330,12 +305,12 @@ async fn a_member_that_has_signed_attests_only_once_it_has_the_certificate() {
 
     // The played member has responded to the check of the log, so only the vote is in the way.
     stop(follower);
-    let follower = start(folder.path(), follower_number, None).expect("it starts again");
+    let follower = resume(&folder, follower_number);
     assert_eq!(attestations(&follower, true).await, []);
     assert!(until_uncertified(&follower).await >= uncertified);
     assert_eq!(attestations(&follower, false).await, []);
 
-    let returned = start(folder.path(), absent_number, None).expect("it starts again");
+    let returned = resume(&folder, absent_number);
     assert!(own_attestation(&follower).await.height >= uncertified);
     assert!(relayed_height(&follower, 3).await >= uncertified);
     assert!(!has_request.load(Ordering::SeqCst));

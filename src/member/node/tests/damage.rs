@@ -12,9 +12,10 @@ use consortium_storage::remade_tables;
 use futures_util::StreamExt;
 use redb::{Database, ReadableTable, TableDefinition};
 
-use super::checkpoints::{fill, parameters};
+use super::checkpoints::{fill_alone, parameters};
 use crate::testing::{
-    PATIENCE, copy_all, free_socket, prepare_as, put, start, start_alone, start_in, verified_in,
+    PATIENCE, copy_all, free_socket, prepare_as, put, start, start_alone, start_in, stop,
+    verified_in,
 };
 use crate::{Node, Options, Promise, run};
 
@@ -72,7 +73,7 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
         put_all(&node).await;
         let killed = folder.path().join("killed");
         copy_all(&dir, &killed);
-        node.shutdown().expect("a clean end");
+        stop(node);
         for from in [&dir, &killed] {
             for place in 0..PLACES {
                 let copy = folder.path().join("copy");
@@ -93,7 +94,7 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
                 let checks = Host::ready(&node.handle()).await.expect("it answers");
                 let tables = checks.iter().find(|check| check.name == "tables");
                 assert!(tables.is_some_and(|check| check.ok), "{checks:?}");
-                node.shutdown().expect("a clean end");
+                stop(node);
                 fs::remove_dir_all(&copy).expect("ours");
             }
         }
@@ -113,13 +114,13 @@ async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
             break;
         }
     }
-    node.shutdown().expect("a clean end");
+    stop(node);
     fs::write(file(&dir), "rubbish").expect("written");
     for _ in 0..2 {
         let node = start(folder.path(), 0, free_socket()).expect("it starts");
         assert_eq!(events(&node).await, Vec::from_iter(0..COUNT as u64));
         assert!(matches!(node.handle().block(Height(1)), Ok(Some(_))));
-        node.shutdown().expect("a clean end");
+        stop(node);
         verified_in(dir.clone());
     }
 }
@@ -128,15 +129,15 @@ async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
 async fn a_log_that_was_once_pruned_is_rebuilt_from_the_snapshot_even_without_pruning() {
     let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let nodes = [node];
-    let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
-    let [node] = nodes;
-    node.shutdown().expect("a clean end");
+
+    let last = fill_alone(&node, 1).await;
+
+    stop(node);
     set(&dir, "prune", "false");
     fs::write(file(&dir), "rubbish").expect("written");
     let node = start(folder.path(), 0, free_socket()).expect("it starts");
     assert_eq!(*node.handle().executed().borrow(), last);
-    node.shutdown().expect("a clean end");
+    stop(node);
 }
 
 /// Changes the row of `number` in `table`, and leaves the file whole.
@@ -164,7 +165,7 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
     let (folder, node) = start_alone(Parameters::default());
     let dir = member_dir(folder.path(), 0);
     put_all(&node).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
     // It says in which block the first event is.
     spoil(&dir, index::SEQUENCES, 0);
     let node = start(folder.path(), 0, free_socket()).expect("no start reads that row");
@@ -195,7 +196,7 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
         }
         let node = started.expect("it is made anew");
         assert_eq!(events(&node).await.len(), COUNT);
-        node.shutdown().expect("a clean end");
+        stop(node);
         fs::write(file(&dir), "rubbish").expect("written");
     }
 }
@@ -206,13 +207,13 @@ async fn damage_that_a_start_meets_behind_the_opening_is_mended_by_that_start() 
     let dir = member_dir(folder.path(), 0);
     put_all(&node).await;
     let tip = node.handle().tip().header.height;
-    node.shutdown().expect("a clean end");
+    stop(node);
     // It says where in the log the newest block is.
     spoil(&dir, index::BLOCKS, tip.0);
     let node = start(folder.path(), 0, free_socket()).expect("one start is enough");
     assert_eq!(events(&node).await.len(), COUNT);
     assert_eq!(remade_tables(&dir.join("data/tables")), 1);
-    node.shutdown().expect("a clean end");
+    stop(node);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -220,7 +221,7 @@ async fn a_program_that_runs_a_member_is_told_to_start_it_again() {
     let (folder, node) = start_alone(Parameters::default());
     let dir = member_dir(folder.path(), 0);
     put(&node, 1, 1, Promise::Durable).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
     spoil(&dir, index::SEQUENCES, 0);
     let mut options = Options::load(&dir).expect("its settings");
     options.p2p = free_socket();

@@ -10,7 +10,7 @@ use consortium_datadir::store::snapshot_store::{SNAPSHOTS, SnapshotStore, parse_
 use consortium_host::snapshots::StoredSnapshot;
 use consortium_replica::Change;
 
-use crate::testing::{put, start, start_alone};
+use crate::testing::{put, start, start_alone, stop};
 use crate::tests::checkpoints::parameters;
 use crate::{Node, Promise};
 
@@ -31,7 +31,7 @@ async fn certify(node: &Node, count: usize) -> u64 {
 async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_followed() {
     let (folder, node) = start_alone(parameters());
     certify(&node, 2).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
 
     // The older one is another than was certified, and was never proved here.
     let data = member_dir(folder.path(), 0).join("data");
@@ -92,5 +92,5 @@ async fn a_block_that_the_others_contradict_is_told_with_its_height_root_and_rep
         assert!(note.contains(part), "{part}: {note}");
     }
     assert!(height > Height(0));
-    node.shutdown().expect("a clean end");
+    stop(node);
 }

@@ -8,8 +8,8 @@ use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_datadir::init::member_dir;
 
-use super::checkpoints::{fill, parameters};
-use crate::testing::{admitted, client, put, start, start_alone, verified_in};
+use super::checkpoints::{fill_alone, parameters};
+use crate::testing::{admitted, client, put, resume, start_alone, stop, verified_in};
 use crate::{Node, Promise};
 
 /// Two writes with ids, of which the second fails. They stay remembered until `expiry`.
@@ -63,29 +63,29 @@ async fn a_late_retry_never_executes_after_a_restart_pruning_or_a_start_from_a_s
     for sequence in 100..150 {
         put(&node, sequence, 1, Promise::Durable).await;
     }
-    node.shutdown().expect("a clean end");
-    let nodes = [start(folder.path(), 0, None).expect("it starts again")];
-    let handle = nodes[0].handle();
+    stop(node);
+    let node = resume(&folder, 0);
+    let handle = node.handle();
     assert_eq!(handle.recall(client().public(), 1).await, Ok(None));
-    assert_eq!(retry(&nodes[0]).await, first);
+    assert_eq!(retry(&node).await, first);
     let found = Host::transaction(&handle, client().public(), 1, Proving::WithViews).await;
     assert!(found.expect("it is found").proof.is_some());
 
-    fill(&nodes, std::slice::from_ref(&dir), 200).await;
+    fill_alone(&node, 200).await;
     let pruned = ["already_executed", "already_rejected"];
-    assert_eq!(retry(&nodes[0]).await, pruned);
+    assert_eq!(retry(&node).await, pruned);
     let found = Host::transaction(&handle, client().public(), 1, Proving::WithViews).await;
     assert!(matches!(found, Err(Refusal::Pruned { .. })), "{found:?}");
-    let [node] = nodes;
+
     drop(handle);
-    node.shutdown().expect("a clean end");
+    stop(node);
     verified_in(dir.clone());
 
     fs::remove_dir_all(dir.join("data/tables")).expect("removed");
     for _ in ["from the snapshot", "from the restored database"] {
-        let node = start(folder.path(), 0, None).expect("it starts");
+        let node = resume(&folder, 0);
         assert_eq!(retry(&node).await, pruned);
-        node.shutdown().expect("a clean end");
+        stop(node);
     }
     verified_in(dir);
 }

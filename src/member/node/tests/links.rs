@@ -3,14 +3,12 @@
 use std::fs;
 
 use consortium_api::{HealthLevel, Host, MemberState};
-use consortium_blocks::{Parameters, ViewRules};
-use consortium_committee::Risk;
 use consortium_datadir::init::member_dir;
 use futures_util::FutureExt;
 
 use super::current_reads::relayed_height;
 use super::removal::until;
-use crate::testing::{PATIENCE, admitted, group, prepare_as};
+use crate::testing::{PATIENCE, admitted, group, prepare_as, stop};
 use crate::{Node, Options, Promise};
 
 const MEMBERS: usize = 12;
@@ -94,20 +92,7 @@ async fn members_with_few_links_follow_submit_and_join_the_committee_with_basalt
 
 async fn follow_submit_and_join(overlay: &str) {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let views = ViewRules {
-        rotation_blocks: 8,
-        everyone_below: 5,
-        risk: Risk {
-            byzantine_ppm: 50_000,
-            crashed_ppm: 0,
-            ..ViewRules::default().risk
-        },
-        ..ViewRules::default()
-    };
-    let parameters = Parameters {
-        views,
-        ..Parameters::default()
-    };
+    let parameters = super::sampling(50_000);
     let (sockets, _) = prepare_as(folder.path(), MEMBERS, 0, parameters);
     let start = |(number, socket)| {
         let dir = member_dir(folder.path(), number);
@@ -167,7 +152,7 @@ async fn follow_submit_and_join(overlay: &str) {
     until("all follow", || nodes.iter().all(has_block).then_some(())).await;
     std::thread::scope(|scope| {
         for node in nodes {
-            scope.spawn(|| node.shutdown().expect("a clean end"));
+            scope.spawn(|| stop(node));
         }
     });
 }

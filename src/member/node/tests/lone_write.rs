@@ -3,7 +3,7 @@
 use consortium_blocks::Parameters;
 use consortium_committee::Height;
 
-use crate::testing::{PATIENCE, executed, prepare_as, put, start_all};
+use crate::testing::{PATIENCE, executed, put, start_many, stop};
 use crate::{Node, Promise};
 
 /// Gossip, or a member that is slow for a moment, changes the costs of some writes. One among this
@@ -48,9 +48,7 @@ async fn costs_until(nodes: &[Node], height: Height) -> Costs {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lone_write_takes_one_sync_and_three_frames_for_each_vote() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let (sockets, _) = prepare_as(folder.path(), 4, 0, Parameters::default());
-    let nodes = start_all(folder.path(), sockets);
+    let (_folder, nodes) = start_many(4, Parameters::default());
     let first = put(&nodes[0], 0, 0, Promise::Durable).await;
     let mut before = costs_until(&nodes, executed(&first).height).await;
 
@@ -74,7 +72,5 @@ async fn a_lone_write_takes_one_sync_and_three_frames_for_each_vote() {
         before = after;
     }
 
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
 }

@@ -1,7 +1,6 @@
 //! A long result is stored once, and is still returned whole on every route and after a restart.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use consortium_api::{self as api, Answers, Host, Page, Proving};
@@ -17,11 +16,12 @@ use consortium_datadir::store::migrate::InlineResults;
 use consortium_datadir::store::result_rows::{decode_results, result_rows};
 use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_replica::{Executed, Outcome};
-use consortium_storage::{Batch, Direction, Range, Row, Tables};
+use consortium_storage::{Batch, Range, Row};
 use futures_util::{StreamExt, TryStreamExt};
 
-use crate::Handle;
-use crate::testing::{client, prepare_as, start, verdict_in, verified_in};
+use super::rows;
+use crate::testing::{client, resume, start_alone, stop, verdict_in, verified_in};
+use crate::{Handle, Node};
 
 const VALUE_BYTES: usize = 100_000;
 /// Enough reads to exceed one page of a block.
@@ -113,23 +113,16 @@ async fn read_on_every_route(handle: Handle) {
     assert!(proof.outcome.bytes == entry(3).1);
 }
 
-async fn run_member(dir: &Path, socket: Option<std::net::TcpListener>) {
-    let node = start(dir, 0, socket).expect("it starts");
+async fn read_and_stop(node: Node) {
     read_on_every_route(node.handle()).await;
-    node.shutdown().expect("a clean shutdown");
+    stop(node);
 }
 
 /// Creates a ledger of one member that has executed the group.
 async fn ledger() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (mut sockets, _) = prepare_as(dir.path(), 1, 0, Parameters::default());
-    run_member(dir.path(), sockets.pop()).await;
+    let (dir, node) = start_alone(Parameters::default());
+    read_and_stop(node).await;
     dir
-}
-
-fn rows(tables: &dyn Tables, table: &str) -> Vec<Row> {
-    let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
-    rows.expect("readable")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -143,7 +136,7 @@ async fn a_value_that_is_read_many_times_is_stored_once_and_returned_whole() {
         assert_eq!(bytes / VALUE_BYTES, KEYS.len());
     });
     verified_in(init::member_dir(dir.path(), 0));
-    run_member(dir.path(), None).await;
+    read_and_stop(resume(&dir, 0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -163,7 +156,7 @@ async fn whole_results_in_old_rows_are_read_and_verified() {
         }
     });
     verified_in(init::member_dir(dir.path(), 0));
-    run_member(dir.path(), None).await;
+    read_and_stop(resume(&dir, 0)).await;
 }
 
 #[test]

@@ -10,18 +10,17 @@ use consortium_datadir::init::member_dir;
 use consortium_datadir::store::index::BATCHES;
 use consortium_datadir::store::receipt_tiles::{PIN, TILES, key, pin_key};
 use consortium_datadir::testing::edit_tables;
-use consortium_storage::{Direction, Range, Row};
+use consortium_storage::Row;
 
-use super::checkpoints::{fill, parameters};
-use crate::testing::{admitted, client, put_bytes, start, start_alone, verdict_in, verified_in};
+use super::checkpoints::{fill_alone, parameters};
+use crate::testing::{
+    admitted, client, put_bytes, resume, start_alone, stop, verdict_in, verified_in,
+};
 use crate::{Node, Promise};
 
 fn rows(dir: &Path, table: &str) -> Vec<Row> {
     let mut found = Vec::new();
-    edit_tables(dir, |tables, _| {
-        let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
-        found = rows.expect("readable");
-    });
+    edit_tables(dir, |tables, _| found = super::rows(tables, table));
     found
 }
 
@@ -114,23 +113,23 @@ pub(super) async fn many(node: &Node) {
 async fn rows_of_tiles_and_batches_are_compared_behind_what_was_pruned() {
     let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let nodes = [node];
-    many(&nodes[0]).await;
-    let last = fill(&nodes, std::slice::from_ref(&dir), 1_001).await;
-    let [node] = nodes;
-    node.shutdown().expect("a clean end");
+
+    many(&node).await;
+    let last = fill_alone(&node, 1_001).await;
+
+    stop(node);
     rows_are_compared(&dir, false);
 
     // Out of the snapshot, with nothing above it in the tables, and then with more.
     fs::remove_dir_all(dir.join("data/tables")).expect("removed");
-    let node = start(folder.path(), 0, None).expect("it starts");
+    let node = resume(&folder, 0);
     for sequence in last + 1..last + 4 {
         put_bytes(&node, sequence, &[1; 40_000], Promise::Durable).await;
     }
-    node.shutdown().expect("a clean end");
+    stop(node);
     rows_are_compared(&dir, true);
-    let node = start(folder.path(), 0, None).expect("it starts once more");
+    let node = resume(&folder, 0);
     put_bytes(&node, last + 9, &[1], Promise::Durable).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
     verified_in(dir);
 }

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use super::checkpoints::parameters;
 use crate::peers::removal::serve::Truncated;
 use crate::peers::removal::{Cause, Removal};
-use crate::testing::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
+use crate::testing::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes, stop};
 use crate::{Node, Options, Promise};
 
 /// Founders, of which the last one is removed.
@@ -81,7 +81,7 @@ impl Ledger {
 
     fn restart_members(&mut self) {
         for node in self.members.drain(..) {
-            node.shutdown().expect("a clean end");
+            stop(node);
         }
         self.members = (0..3).map(|number| self.restart(number)).collect();
     }
@@ -126,7 +126,7 @@ impl Ledger {
 
     fn stop(self, last: Node) {
         for node in self.members.into_iter().chain([last]) {
-            node.shutdown().expect("a clean end");
+            stop(node);
         }
     }
 }
@@ -202,7 +202,7 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
     let (mut ledger, last) = Ledger::start(Parameters::default(), "full-gossip").await;
     let (member, chain) = (last.handle().me(), last.handle().genesis().chain());
     let renewer = keys::identity(&ledger.dir(0)).expect("its key");
-    last.shutdown().expect("a clean end");
+    stop(last);
     ledger.submit(&renewer, &Operation::Renew).await;
     while ledger.members[0].handle().overview().view == 0 {
         ledger.write().await;
@@ -215,7 +215,7 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
     assert_reports(&last, removal).await;
 
     let address = last.p2p_addr().to_string();
-    last.shutdown().expect("a clean end");
+    stop(last);
     let dir = ledger.dir(3);
     let store = consortium_storage::Store::read_id(&dir.join("data")).expect("its store");
     let consensus = keys::rotate(&dir, Some(store)).expect("a new key").secret;
@@ -240,7 +240,7 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
 async fn a_member_learns_of_its_removal_although_the_blocks_were_pruned() {
     let (mut ledger, last) = Ledger::start(parameters(), "full-gossip").await;
     let member = last.handle().me();
-    last.shutdown().expect("a clean end");
+    stop(last);
     let removal = ledger.exclude(member).await;
     let has_pruned = |node: &Node| node.handle.parts.index.first() > removal.height;
     while !ledger.members.iter().all(has_pruned) {
@@ -318,6 +318,6 @@ async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batch
     let newcomer = Node::start(Options { dir, config, p2p }).expect("it starts");
     assert_cut_off(&newcomer, removal).await;
     assert_reports(&newcomer, removal).await;
-    newcomer.shutdown().expect("a clean end");
+    stop(newcomer);
     ledger.stop(last);
 }

@@ -4,7 +4,7 @@ use consortium_api::Host;
 use consortium_blocks::Parameters;
 use consortium_replica::Verdict;
 
-use crate::testing::{executed, put, start, start_alone};
+use crate::testing::{executed, put, resume, start_alone, stop};
 use crate::{Node, Promise, Settled, Settlement};
 
 /// Asks for transaction 1 at every promise, and for another one of its name.
@@ -34,8 +34,8 @@ async fn what_executed_is_answered_at_every_promise_without_a_block_and_after_a_
     let (folder, node) = start_alone(Parameters::default());
     let first = put(&node, 1, 1, Promise::Durable).await;
     ask_again(&node, &first).await;
-    node.shutdown().expect("a clean end");
-    let node = start(folder.path(), 0, None).expect("it starts again");
+    stop(node);
+    let node = resume(&folder, 0);
     ask_again(&node, &first).await;
-    node.shutdown().expect("a clean end");
+    stop(node);
 }

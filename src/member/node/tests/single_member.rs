@@ -5,7 +5,7 @@ use std::path::Path;
 
 use consortium_api::{Host, Page};
 use consortium_application::kv::Operation;
-use consortium_blocks::{Parameters, ViewRules, codec};
+use consortium_blocks::codec;
 use consortium_committee::{Height, ViewId};
 use consortium_datadir::init::member_dir;
 use consortium_datadir::store::index::{self, BLOCKS as PLACES, META};
@@ -13,7 +13,7 @@ use consortium_datadir::store::table_writer::{STANDING, Standing};
 use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_storage::Tables;
 
-use crate::testing::{executed, prepare_as, put, start, verdict_in, verified_in};
+use crate::testing::{executed, prepare_as, put, resume, start, stop, verdict_in, verified_in};
 use crate::{Options, Promise, order_alone};
 
 /// Blocks that fill more than three log files.
@@ -25,14 +25,7 @@ fn history(folder: &Path) -> std::path::PathBuf {
 }
 
 fn history_in_views(folder: &Path, rotation_blocks: u32) -> std::path::PathBuf {
-    let parameters = Parameters {
-        views: ViewRules {
-            rotation_blocks,
-            ..ViewRules::default()
-        },
-        ..Parameters::default()
-    };
-    prepare_as(folder, 1, 0, parameters);
+    prepare_as(folder, 1, 0, super::rotating(rotation_blocks));
     let dir = member_dir(folder, 0);
     let options = Options::load(&dir).expect("settings");
     let ordered = order_alone(&options, Height(BLOCKS), |height| {
@@ -77,7 +70,7 @@ async fn a_start_reads_the_newest_log_files_and_names_damage_in_others_when_it_m
     altered[whole.len() / 2] ^= 1;
     fs::write(&path, altered).expect("written");
 
-    let node = start(folder.path(), 0, None).expect("what it reads is whole");
+    let node = resume(&folder, 0);
     let answer = put(&node, 1, 1, Promise::Durable).await;
     assert!(executed(&answer).height > before.parts.tip.height);
     let handle = node.handle();
@@ -92,7 +85,7 @@ async fn a_start_reads_the_newest_log_files_and_names_damage_in_others_when_it_m
         "{refused:?}"
     );
     drop(handle);
-    node.shutdown().expect("a clean end");
+    stop(node);
     let found = verdict_in(dir.clone());
     assert!(
         !found.ok && format!("{:?}", found.faults).contains("00000001.log"),
@@ -109,10 +102,10 @@ async fn a_start_reads_the_newest_log_files_and_names_damage_in_others_when_it_m
     fs::rename(dir.join("data/away"), &tables).expect("moved");
 
     fs::write(&path, whole).expect("written");
-    let node = start(folder.path(), 0, None).expect("it starts");
+    let node = resume(&folder, 0);
     let again = put(&node, 1, 1, Promise::Durable).await;
     assert_eq!(executed(&again), executed(&answer));
-    node.shutdown().expect("a clean end");
+    stop(node);
     let verdict = verified_in(dir.clone());
     assert!(verdict.height >= executed(&answer).height);
 }

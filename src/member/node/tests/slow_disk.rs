@@ -7,14 +7,12 @@ use consortium_blocks::Parameters;
 use futures_util::future::join_all;
 
 use crate::Promise;
-use crate::testing::{PATIENCE, group, prepare_as, put, start_all, wait_until_executed};
+use crate::testing::{PATIENCE, group, put, start_many, stop, wait_until_executed};
 use crate::threads::messages::ToReplica;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_stalled_log_stops_neither_timers_nor_the_network() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let (sockets, _) = prepare_as(folder.path(), 4, 0, Parameters::default());
-    let nodes = start_all(folder.path(), sockets);
+    let (_folder, nodes) = start_many(4, Parameters::default());
     for (sequence, node) in (1..).zip(&nodes) {
         put(node, sequence, 0, Promise::Durable).await;
     }
@@ -45,7 +43,5 @@ async fn a_stalled_log_stops_neither_timers_nor_the_network() {
     let answers = tokio::time::timeout(PATIENCE, join_all(requests)).await;
     let mut answers = answers.expect("answered in time").into_iter();
     assert!(answers.all(|is_done| is_done.expect("no panic")));
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
 }

@@ -8,12 +8,12 @@ use consortium_crypto::SecretKey;
 use consortium_datadir::init::member_dir;
 use consortium_datadir::{keys, read_genesis};
 use consortium_fsm::{self as fsm, Recall};
-use consortium_net::{self as net, Lane, Net};
+use consortium_net::{self as net, Lane};
 use consortium_replica::Message;
 
 use super::removal::until;
 use crate::Promise;
-use crate::testing::{PATIENCE, client, prepare_as, put, start_all};
+use crate::testing::{PATIENCE, client, prepare_as, put, start_all, stop};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
@@ -34,19 +34,7 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
         genesis.view().expect("a view"),
     );
     let me = MemberId::of(&identity.public());
-    let peer = |founder: &consortium_blocks::Founder| net::Peer {
-        id: MemberId::of(&founder.identity).0,
-        key: founder.identity,
-        address: founder.address.clone(),
-    };
-    let options = net::Options {
-        identity,
-        chain: genesis.chain(),
-        listen: net::Listen::Bound(socket),
-        peers: genesis.founders.iter().map(peer).collect(),
-        limits: net::Limits::default(),
-        seed: 0,
-    };
+
     // Each question gets one response, which is read before the next question is sent.
     let (sender, responses) = sync_channel(1);
     let on_frame = move |frame: net::Inbound| {
@@ -56,7 +44,7 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
             sender.send(held.votes).ok();
         }
     };
-    let net = Net::start(Default::default(), options, on_frame, |_| {}).expect("it starts");
+    let net = super::play(&dir, net::Listen::Bound(socket), on_frame);
 
     let secret = keys::consensus(&dir).expect("a key").secret;
     let vote = |ballot: Ballot, signer: &SecretKey| Vote {
@@ -80,7 +68,5 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
         assert!(rejected.get(&me).copied().unwrap_or(0) >= rejected_min);
     }
     net.shutdown();
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
+use consortium_blocks::codec;
 use consortium_blocks::receipts::{MemoryNodes, ReceiptTree};
-use consortium_blocks::{BatchRef, Body, codec};
-use consortium_committee::{Height, ViewId};
+use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_datadir::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
 use consortium_datadir::store::table_writer::{
@@ -16,10 +16,12 @@ use consortium_datadir::store::table_writer::{
 use consortium_datadir::store::{TABLES, receipt_tiles};
 use consortium_datadir::testing::{World, open_redb};
 use consortium_replica::log_records::Name;
-use consortium_replica::{Command, Decided, Execution, Ledger};
-use consortium_storage::{Batch, Direction, Position, Range, Tables, Tapped};
+use consortium_replica::{Command, Ledger};
+use consortium_storage::{Batch, Position, Tables, Tapped};
 
+use super::{empty_block, first_number};
 use crate::replica::write_behind::WriteBehind;
+use crate::testing::resume;
 use crate::threads::messages::{TableNote, ToReplica};
 use crate::threads::wakeup;
 
@@ -38,18 +40,9 @@ struct Seens {
     most: u64,
 }
 
-fn first(tables: &dyn Tables, table: &str) -> u64 {
-    let rows = tables.scan(table, &Range::all(), Direction::Forward, 1);
-    let (key, _) = rows.expect("readable").pop().expect("rows are left");
-    u64::from_be_bytes(key[..8].try_into().expect("a number"))
-}
-
 fn rows(tables: &dyn Tables) -> u64 {
-    let rows = |table| tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
-    let tables = TABLES.into_iter().map(rows);
-    tables
-        .map(|rows| rows.expect("readable").len() as u64)
-        .sum()
+    let counts = TABLES.map(|table| super::rows(tables, table).len() as u64);
+    counts.iter().sum()
 }
 
 fn look(tables: &dyn Tables) -> Seen {
@@ -57,7 +50,11 @@ fn look(tables: &dyn Tables) -> Seen {
     let standing: Option<Standing> =
         row.map(|row| codec::decode(&row, codec::ENCODED_BYTES_MAX).expect("a standing"));
     let pruned = standing.map_or(Height(0), |standing| standing.pruned.height);
-    (pruned, first(tables, BLOCKS), first(tables, SEQUENCES))
+    (
+        pruned,
+        first_number(tables, BLOCKS),
+        first_number(tables, SEQUENCES),
+    )
 }
 
 /// Tables with a block, an event and a batch of each height.
@@ -106,18 +103,23 @@ fn table_writer(world: &World, tables: Arc<dyn Tables>) -> TableWriter {
     TableWriter::new(index, 16, parts, start, files).expect("readable")
 }
 
+fn pruning(floor: u64, receipts: u64, before: u64) -> Pruning {
+    Pruning {
+        floor: Height(floor),
+        receipts,
+        before,
+        held: BTreeSet::new(),
+    }
+}
+
 #[test]
 fn the_floor_is_told_before_rows_go_and_events_go_before_their_blocks() {
     let world = World::new();
     let seens = Arc::default();
     let mut table_writer = table_writer(&world, filled(&world, &seens));
-    let pruning = Pruning {
-        floor: Height(FLOOR),
-        receipts: FLOOR,
-        before: 1,
-        held: BTreeSet::new(),
-    };
-    table_writer.prune(&pruning).expect("tables that take it");
+    table_writer
+        .prune(&pruning(FLOOR, FLOOR, 1))
+        .expect("tables that take it");
     let Seens { all: seen, most } = std::mem::take(&mut *seens.lock().expect("one thread"));
     assert!(seen.len() > 4, "in pieces: {seen:?}");
     for (pruned, block, event) in &seen {
@@ -150,42 +152,30 @@ fn stays_until_both_go(is_late: bool) {
     table_writer.saved(Name::Batch(digest), at(1));
     for number in 1..=2 {
         let height = Height(number);
-        ledger.begin(Decided {
-            height,
-            view: ViewId(0),
-            proposed_us: 5,
-            is_sealed: true,
-            body: Body::Transactions(vec![BatchRef::Named(digest)]),
-            groups: Vec::new(),
-        });
-        let (outcomes, state) = (Vec::new(), None);
-        let executed = ledger.finish(Execution {
-            height,
-            outcomes,
-            state,
-        });
+        let applied = empty_block(&mut ledger, &[digest]);
         table_writer.saved(Name::Block(height), at(number + 1));
-        table_writer.applied(&executed.expect("no operation"), Arc::default());
+        table_writer.applied(&applied, Arc::default());
         table_writer.changed(height, Vec::new());
         if number == 1 || !is_late {
             assert_eq!(table_writer.commit().expect("it is written"), Some(height));
         }
     }
     table_writer.settle(3);
-    let pruning = |floor| Pruning {
-        floor: Height(floor),
-        receipts: 0,
-        before: 3,
-        held: BTreeSet::new(),
-    };
-    assert_eq!(table_writer.prune(&pruning(1)).expect("pruned"), Some(1));
+
+    assert_eq!(
+        table_writer.prune(&pruning(1, 0, 3)).expect("pruned"),
+        Some(1)
+    );
     if is_late {
         assert_eq!(
             table_writer.commit().expect("it is written"),
             Some(Height(2))
         );
     }
-    assert_eq!(table_writer.prune(&pruning(2)).expect("pruned"), Some(3));
+    assert_eq!(
+        table_writer.prune(&pruning(2, 0, 3)).expect("pruned"),
+        Some(3)
+    );
 }
 
 #[test]
@@ -204,39 +194,38 @@ fn log_files_that_an_end_left_behind_a_pruning_go_with_the_next_start() {
     };
     let saved = Position { file: 4, offset: 0 };
     let table_writer = TableWriter::new(index, 16, parts, saved, files).expect("readable");
-    let (to_replica, told) = wakeup::waking_queue(&Arc::default(), 64);
-    let (sender, notes) = sync_channel(1);
-    drop(sender);
-    let write_behind = WriteBehind::new(table_writer, to_replica);
-    write_behind.run(&notes).expect("tables that take it");
-    let first = told.try_iter().find_map(|one| {
-        if let ToReplica::Prune(first) = one {
-            return Some(first);
-        }
-        None
-    });
-    assert_eq!(first, Some(3));
+    let told = told(table_writer, Vec::new());
+    assert!(matches!(told[..], [ToReplica::Prune(3)]));
 }
 
-/// What the write-behind thread asks the replica to save again when these notes come.
-fn asked(notes: Vec<TableNote>) -> Vec<u64> {
-    let world = World::new();
-    let table_writer = table_writer(&world, filled(&world, &Arc::default()));
+/// Returns what the write-behind thread sends to the replica when these notes come.
+fn told(table_writer: TableWriter, notes: Vec<TableNote>) -> Vec<ToReplica> {
     let (to_replica, told) = wakeup::waking_queue(&Arc::default(), 64);
     let (sender, receiver) = sync_channel(notes.len().max(1));
     for note in notes {
         sender.send(vec![note]).expect("it is kept");
     }
     drop(sender);
+
     let write_behind = WriteBehind::new(table_writer, to_replica);
     write_behind.run(&receiver).expect("tables that take it");
+    told.try_iter().collect()
+}
+
+/// What the write-behind thread asks the replica to save again when these notes come.
+fn asked(notes: Vec<TableNote>) -> Vec<u64> {
+    let world = World::new();
+    let table_writer = table_writer(&world, filled(&world, &Arc::default()));
     let number = |one| {
         if let ToReplica::Command(Command::Settle(number)) = one {
             return Some(number);
         }
         None
     };
-    told.try_iter().filter_map(number).collect()
+    told(table_writer, notes)
+        .into_iter()
+        .filter_map(number)
+        .collect()
 }
 
 #[test]
@@ -264,25 +253,13 @@ fn what_is_saved_again_in_a_new_log_file_asks_for_nothing_though_it_fills_more_o
 
 /// Buffers an empty block that is logged in file `file`, after a batch that no block contains.
 fn buffer_block(table_writer: &mut TableWriter, ledger: &mut Ledger, file: u64) {
-    let height = ledger.height().next();
-    ledger.begin(Decided {
-        height,
-        view: ViewId(0),
-        proposed_us: 5,
-        is_sealed: true,
-        body: Body::Transactions(Vec::new()),
-        groups: Vec::new(),
-    });
-    let executed = ledger.finish(Execution {
-        height,
-        outcomes: Vec::new(),
-        state: None,
-    });
+    let applied = empty_block(ledger, &[]);
+    let height = ledger.height();
     let at = |offset| Position { file, offset };
     table_writer.saved(Name::Batch(Digest([file as u8; 32])), at(64));
     table_writer.saved(Name::Block(height), at(128));
     table_writer.settle(file);
-    table_writer.applied(&executed.expect("no operation"), Arc::default());
+    table_writer.applied(&applied, Arc::default());
     table_writer.changed(height, Vec::new());
 }
 
@@ -311,12 +288,7 @@ fn a_restart_still_reads_the_blocks_that_arrived_during_a_commit_and_its_pruning
         Some(Height(2))
     );
     assert_covers_file_2();
-    let pruning = Pruning {
-        floor: Height(2),
-        receipts: 0,
-        before: 4,
-        held: BTreeSet::new(),
-    };
+    let pruning = pruning(2, 0, 4);
     assert_eq!(
         table_writer.prune_committed(&pruning).expect("pruned"),
         Some(2)

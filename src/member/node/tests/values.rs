@@ -6,7 +6,7 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Verifier;
 
-use crate::testing::{PATIENCE, start, start_alone};
+use crate::testing::{PATIENCE, resume, start_alone, stop};
 use crate::{Handle, Node};
 
 /// A certified answer, checked against the genesis document alone.
@@ -34,12 +34,12 @@ async fn a_ledger_to_which_nobody_wrote_answers_certified_reads() {
     drop(handle); // It holds the tables.
     let after = executed(&node);
     assert_eq!(after, 1, "one transaction, however many ask");
-    node.shutdown().expect("a clean end");
+    stop(node);
 
-    let node = start(folder.path(), 0, None).expect("it starts again");
+    let node = resume(&folder, 0);
     certified(&node.handle()).await;
     assert_eq!(executed(&node), after, "what is on the disk is enough");
-    node.shutdown().expect("a clean end");
+    stop(node);
 }
 
 fn executed(node: &Node) -> u64 {

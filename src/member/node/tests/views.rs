@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consortium_api::BootstrapStage;
-use consortium_blocks::{Parameters, ViewRules};
 use consortium_bootstrap::Pin;
 use consortium_committee::ViewId;
 use consortium_crypto::Digest;
@@ -14,19 +13,10 @@ use consortium_datadir::error::RootError;
 use consortium_datadir::init::member_dir;
 use consortium_datadir::{NodeError, keys};
 
+use super::rotating;
 use crate::status::progress::Progress;
-use crate::testing::{PATIENCE, executed, prepare_as, put, start, start_all};
+use crate::testing::{PATIENCE, executed, prepare_as, put, resume, start, start_all, stop};
 use crate::{Node, Options, Promise};
-
-fn rotating() -> Parameters {
-    Parameters {
-        views: ViewRules {
-            rotation_blocks: 8,
-            ..ViewRules::default()
-        },
-        ..Parameters::default()
-    }
-}
 
 /// Files below `dir` that hold `bytes`.
 fn files_with(dir: &Path, bytes: &[u8]) -> Vec<String> {
@@ -73,7 +63,7 @@ async fn put_until(nodes: &[Node], view: ViewId, sequence: &mut u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn committees_rotate_under_load_and_their_old_secrets_are_in_no_file() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, _) = prepare_as(folder.path(), 4, 0, rotating());
+    let (sockets, _) = prepare_as(folder.path(), 4, 0, rotating(8));
     let dirs: Vec<_> = (0..4)
         .map(|number| member_dir(folder.path(), number))
         .collect();
@@ -90,19 +80,13 @@ async fn committees_rotate_under_load_and_their_old_secrets_are_in_no_file() {
     let mut sequence = 0;
     put_until(&nodes, ViewId(2), &mut sequence).await;
     let between: Vec<_> = dirs.iter().map(seed).collect();
-    nodes
-        .pop()
-        .expect("four run")
-        .shutdown()
-        .expect("a clean end");
+    stop(nodes.pop().expect("four run"));
     let three = ViewId(nodes[0].handle().overview().view + 2);
     put_until(&nodes, three, &mut sequence).await;
-    nodes.push(start(folder.path(), 3, None).expect("it starts again"));
+    nodes.push(resume(&folder, 3));
     let five = ViewId(nodes[0].handle().overview().view + 2);
     put_until(&nodes, five, &mut sequence).await;
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
     for old in [&founders, &between] {
         for (dir, seed) in dirs.iter().zip(old) {
             assert_eq!(files_with_secret(dir, seed), [""; 0]);
@@ -129,7 +113,7 @@ async fn start_with_progress(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pin_binds_a_member_without_a_log_one_with_a_log_and_one_that_runs() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, _) = prepare_as(folder.path(), 4, 0, rotating());
+    let (sockets, _) = prepare_as(folder.path(), 4, 0, rotating(8));
     let nodes: Vec<Node> = (0..3)
         .zip(sockets)
         .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
@@ -171,7 +155,7 @@ async fn a_pin_binds_a_member_without_a_log_one_with_a_log_and_one_that_runs() {
         sequence += 1;
         put(&nodes[0], sequence, 1, Promise::Durable).await;
     }
-    node.shutdown().expect("a clean end");
+    stop(node);
 
     // With one, it is looked at before anything is said.
     let refused = begin(other(view)).await.err();
@@ -191,7 +175,5 @@ async fn a_pin_binds_a_member_without_a_log_one_with_a_log_and_one_that_runs() {
         failed.to_string(),
         RootError::OwnLog { view: later }.to_string()
     );
-    for node in nodes {
-        node.shutdown().expect("a clean end");
-    }
+    nodes.into_iter().for_each(stop);
 }
