@@ -1,16 +1,14 @@
 //! Committees that rotate their keys, with members that are absent, restart or have wrong clocks.
 
 use consortium_application::kv;
+use consortium_blocks::Body;
 use consortium_blocks::body::NextSeat;
-use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
-use consortium_committee::{Height, KeyProof, ViewId};
-use consortium_crypto::{Digest, SecretKey};
+use consortium_committee::{Height, ViewId};
 use consortium_machine::{Span, Time};
 use consortium_membership::register::{Operation, Refusal};
+use consortium_replica::Ledger;
 use consortium_replica::ledger::Due;
-use consortium_replica::{Decided, Ledger, Verdict};
 
-use crate::execute;
 use crate::rotation::{Observation, Rotation};
 
 const MINUTE_US: u64 = 60_000_000;
@@ -267,63 +265,16 @@ fn retries_become_rarer_and_last_longer_on_a_busy_ledger() {
     assert_eq!(requests.len(), 35);
 }
 
-fn secret(number: u8) -> SecretKey {
-    SecretKey::from_seed([number + 1; 32])
-}
-
-fn ledger_of_two(version: u8) -> Ledger {
-    let founder = |member: u8| {
-        let zero = &Digest::ZERO;
-        let key = KeyProof::make(zero, ViewId(0), zero, &secret(member), &secret(member + 10));
-        Founder {
-            name: format!("m{member}"),
-            identity: secret(member).public(),
-            consensus: Some(key),
-            address: String::new(),
-        }
-    };
-    Ledger::genesis(&Genesis {
-        version,
-        name: "rotating".into(),
-        founded_us: 1,
-        parameters: Parameters::default(),
-        founders: vec![founder(0), founder(1)],
-        successor_of: None,
-    })
-}
-
 /// Applies a block with `body` and with a request from each of `members`. Returns the result code
 /// of each request, or `None` if it has expired.
 fn apply(ledger: &mut Ledger, body: Body, members: &[u8], expiry: Height) -> Vec<Option<u16>> {
-    let height = ledger.height().next();
-    let request = |(sequence, member): (u64, &u8)| Group {
-        client: secret(*member).public(),
-        digest: Digest::ZERO,
-        transactions: vec![Transaction {
-            sequence,
-            expiry,
-            operation: Operation::Renew.to_bytes().into(),
-        }],
-    };
-    let work = ledger.begin(Decided {
-        height,
-        view: ledger.views().present,
-        proposed_us: 0,
-        is_sealed: true,
-        body,
-        groups: (height.0 * 10..).zip(members).map(request).collect(),
-    });
-
-    let applied = ledger.finish(execute(&mut *(kv::PLUGIN.make)(), &work));
-    let answers = applied.expect("one outcome per operation").answers;
-    let codes = answers.into_iter().map(|answer| {
-        if let Verdict::Executed(executed) = &answer.verdict {
-            return Some(executed.outcome.code);
-        }
-        assert!(matches!(answer.verdict, Verdict::Expired), "{answer:?}");
-        None
-    });
-    codes.collect()
+    let request = |member: &u8| (*member, Operation::Renew.to_bytes().into());
+    let requests = members.iter().map(request).collect();
+    let outcomes = super::apply(ledger, &mut *(kv::PLUGIN.make)(), body, requests, expiry);
+    outcomes
+        .into_iter()
+        .map(|outcome| Some(outcome?.code))
+        .collect()
 }
 
 #[test]
@@ -334,7 +285,7 @@ fn requests_share_one_view_change_and_a_late_one_has_expired() {
     let ordinary = || Body::Transactions(Vec::new());
 
     for format in 1..=4 {
-        let mut ledger = ledger_of_two(format);
+        let mut ledger = super::found(format, &["m0", "m1"]);
         let codes = apply(&mut ledger, ordinary(), &[0, 1, 0], expiry);
         assert_eq!(codes, [Some(0), Some(0), Some(Refusal::NoChange.code())]);
 

@@ -5,13 +5,10 @@ use consortium_application::{
     Application, CheckError, Handled, Handler, LedgerRules, Outcome, State, newest_rules,
     ordered_json,
 };
-use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
-use consortium_committee::{KeyProof, ViewId};
-use consortium_crypto::{Digest, SecretKey};
 use consortium_machine::Time;
-use consortium_replica::{Decided, Ledger, Verdict};
+use consortium_replica::Ledger;
 
-use crate::execute;
+use super::{execute_all, found, secret};
 use crate::upgrade::Upgrader;
 
 /// Returns its operation, a number, and the name of its signer. Revision 1 doubles the number, and
@@ -44,10 +41,6 @@ impl Handler for Numbers {
     }
 }
 
-fn identity(member: u8) -> SecretKey {
-    SecretKey::from_seed([member + 1; 32])
-}
-
 struct Chain {
     ledger: Ledger,
     application: Box<dyn Application>,
@@ -57,64 +50,21 @@ struct Chain {
 
 impl Chain {
     fn of_format_2() -> Self {
-        let founder = |member: u8| {
-            let (identity, key) = (identity(member), identity(member + 10));
-            let zero = &Digest::ZERO;
-            Founder {
-                name: format!("m{member}"),
-                identity: identity.public(),
-                consensus: Some(KeyProof::make(zero, ViewId(0), zero, &identity, &key)),
-                address: String::new(),
-            }
-        };
-        let genesis = Genesis {
-            version: 2,
-            name: "numbers".into(),
-            founded_us: 1,
-            parameters: Parameters::default(),
-            founders: vec![founder(0), founder(1)],
-            successor_of: None,
-        };
         let application = Box::new(Handled::new(Numbers));
         Self {
-            ledger: Ledger::genesis(&genesis).supporting(newest_rules(&*application)),
+            ledger: found(2, &["m0", "m1"]).supporting(newest_rules(&*application)),
             application,
-            upgraders: [0, 1].map(|member| Upgrader::new(identity(member))),
+            upgraders: [0, 1].map(|member| Upgrader::new(secret(member))),
             seconds: 0,
         }
     }
 
     /// Applies a block in which each member signs its operation, and returns the results.
     fn apply(&mut self, signed: Vec<(u8, Bytes)>) -> Vec<String> {
-        let height = self.ledger.height().next();
-        let groups = (height.0 * 10..).zip(signed);
-        let groups = groups.map(|(sequence, (member, operation))| Group {
-            client: identity(member).public(),
-            digest: Digest::ZERO,
-            transactions: vec![Transaction {
-                sequence,
-                expiry: height,
-                operation,
-            }],
-        });
-        let work = self.ledger.begin(Decided {
-            height,
-            view: ViewId(0),
-            proposed_us: 0,
-            is_sealed: false,
-            body: Body::Transactions(Vec::new()),
-            groups: groups.collect(),
-        });
-        let applied = self.ledger.finish(execute(&mut *self.application, &work));
-        let answers = applied.expect("one outcome per operation").answers;
-        let results = answers.into_iter().map(|answer| {
-            let Verdict::Executed(executed) = answer.verdict else {
-                panic!("it must execute: {answer:?}");
-            };
-            match executed.outcome.code {
-                0 => String::from_utf8_lossy(&executed.outcome.bytes).into_owned(),
-                code => format!("code {code}"),
-            }
+        let outcomes = execute_all(&mut self.ledger, &mut *self.application, signed);
+        let results = outcomes.into_iter().map(|outcome| match outcome.code {
+            0 => String::from_utf8_lossy(&outcome.bytes).into_owned(),
+            code => format!("code {code}"),
         });
         results.collect()
     }

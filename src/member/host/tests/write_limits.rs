@@ -1,18 +1,15 @@
 //! The ledger keeps a limited client's operations from the application.
 
 use consortium_application::{Application, Reach, kv};
-use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction, WriteLimit};
-use consortium_crypto::{Digest, SecretKey};
+use consortium_blocks::WriteLimit;
 use consortium_membership::register::{Act, LimitRefusal, NameRequest, PartnerAct, Refusal};
-use consortium_replica::{Answer, Decided, Ledger, Verdict};
+use consortium_replica::Ledger;
+
+use super::{execute_all, found, secret};
 
 const ALICE: u8 = 0;
 const CLIENT: u8 = 1;
 const LIMITED: u16 = LimitRefusal::Limited.code();
-
-fn secret(who: u8) -> SecretKey {
-    SecretKey::from_seed([who; 32])
-}
 
 /// An open ledger whose only member is Alice.
 struct Member {
@@ -21,61 +18,20 @@ struct Member {
 }
 
 impl Member {
-    fn new(application: impl Application + 'static) -> Self {
-        Self::of(4, application)
-    }
-
-    fn of(version: u8, application: impl Application + 'static) -> Self {
-        let founder = Founder {
-            name: "alice".into(),
-            identity: secret(ALICE).public(),
-            consensus: None,
-            address: String::new(),
-        };
-        let genesis = Genesis {
-            version,
-            name: "test".into(),
-            founded_us: 0,
-            parameters: Parameters::default(),
-            founders: vec![founder],
-            successor_of: None,
-        };
+    fn of(format: u8) -> Self {
         Self {
-            ledger: Ledger::genesis(&genesis),
-            application: Box::new(application),
+            ledger: found(format, &["alice"]),
+            application: Box::new(kv::Kv::new()),
         }
     }
 
     /// Executes one block, and returns the code of each operation.
     fn block(&mut self, signed: &[(u8, Vec<u8>)]) -> Vec<u16> {
-        let height = self.ledger.height().next();
-        let groups = (height.0 * 100..).zip(signed);
-        let groups = groups.map(|(sequence, (who, operation))| Group {
-            client: secret(*who).public(),
-            digest: Digest::ZERO,
-            transactions: vec![Transaction {
-                sequence,
-                expiry: height.plus(9),
-                operation: operation.clone().into(),
-            }],
-        });
-        let block = self.ledger.begin(Decided {
-            height,
-            view: self.ledger.views().present,
-            proposed_us: 0,
-            is_sealed: true,
-            body: Body::Transactions(Vec::new()),
-            groups: groups.collect(),
-        });
-        let execution = crate::execute(&mut *self.application, &block);
-        let applied = self.ledger.finish(execution).expect("all results");
-        let code = |answer: Answer| {
-            let Verdict::Executed(executed) = answer.verdict else {
-                panic!("not executed: {answer:?}");
-            };
-            executed.outcome.code
-        };
-        applied.answers.into_iter().map(code).collect()
+        let signed = signed
+            .iter()
+            .map(|(who, operation)| (*who, operation.clone().into()));
+        let outcomes = execute_all(&mut self.ledger, &mut *self.application, signed.collect());
+        outcomes.iter().map(|outcome| outcome.code).collect()
     }
 
     fn naming(&self) -> (u8, Vec<u8>) {
@@ -99,7 +55,7 @@ fn put(who: u8, key: &str) -> (u8, Vec<u8>) {
 
 #[test]
 fn a_limited_client_writes_only_under_its_prefixes_from_its_first_transaction() {
-    let mut member = Member::new(kv::Kv::new());
+    let mut member = Member::of(4);
     let read_only = limit(Some(WriteLimit::READ_ONLY));
     let first = [read_only, member.naming(), put(CLIENT, "a/1")];
     assert_eq!(member.block(&first), [0, 0, LIMITED]);
@@ -120,7 +76,7 @@ fn a_limited_client_writes_only_under_its_prefixes_from_its_first_transaction() 
 
 #[test]
 fn a_partner_writes_from_the_block_after_it_joins_and_only_reads_while_it_is_suspended() {
-    let mut member = Member::of(7, kv::Kv::new());
+    let mut member = Member::of(7);
     let act = |who: u8, act: PartnerAct| (who, Act::Partner(act).to_bytes());
     let name = || "h".to_owned();
     let unsponsored = Refusal::NoSponsor.code();
