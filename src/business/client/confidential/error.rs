@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consortium_crypto::PublicKey;
 use consortium_records::Who;
 
-use crate::{ClientError, NeighbourError};
+use crate::ClientError;
 
 /// The reason why a confidential space could not be read, written or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -151,9 +151,6 @@ pub enum ConfidentialError<E = ClientError> {
         /// The key.
         key: Bytes,
     },
-    /// The disclosure would show other records.
-    #[error(transparent)]
-    Neighbours(NeighbourError),
     /// The request is invalid, so nothing was sent.
     #[error("{reason}")]
     Invalid {
@@ -211,7 +208,6 @@ impl<E> ConfidentialError<E> {
             Self::NotDeclared { company } => Same::NotDeclared { company },
             Self::NotAdmitted { company, prefix } => Same::NotAdmitted { company, prefix },
             Self::Absent { key } => Same::Absent { key },
-            Self::Neighbours(error) => Same::Neighbours(error),
             Self::Invalid { reason } => Same::Invalid { reason },
         })
     }

@@ -30,6 +30,13 @@ impl Form {
             Self::Get | Self::Write | Self::Transact => &[],
         }
     }
+
+    /// Returns the keys that an operation of this form changes, first those of `transaction` and
+    /// then those of the sets.
+    pub(crate) fn changed_keys(&self, transaction: &Transaction) -> Vec<Bytes> {
+        let set = self.sets().iter().flat_map(|set| &set.keys);
+        transaction.changed_keys().chain(set).cloned().collect()
+    }
 }
 
 /// Takes `operation` apart. Returns `None` if it has neither conditions nor changes.
@@ -126,9 +133,7 @@ pub fn private_keys(operation: &[u8]) -> Vec<Bytes> {
 /// Returns whether `operation` is a write, other than an agreement, with only confidential keys.
 pub(crate) fn is_private_write(operation: &[u8]) -> bool {
     split(operation).is_some_and(|(form, all)| {
-        matches!(form, Form::Write | Form::Transact)
-            && all.conditions.iter().all(|(key, _)| is_private(key))
-            && all.changes.iter().all(|(key, _)| is_private(key))
+        matches!(form, Form::Write | Form::Transact) && all.keys().all(|key| is_private(key))
     })
 }
 

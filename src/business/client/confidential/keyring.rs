@@ -24,8 +24,8 @@ use tokio::time::{Instant, sleep};
 use super::memory::Memory;
 use super::opener::{Fetched, Opener, Pages, SPACE_AGE, Seen};
 use super::pins::Pins;
-use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable, is_private};
-use crate::{Client, ClientError, Keystore, Neighbours, Page};
+use super::{ConfidentialError, OpenedAnswer, Sealer, Unreadable, is_private};
+use crate::{Client, ClientError, Keystore, Page};
 
 /// How long a read waits for the certificate of a block that the members have executed.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
@@ -96,14 +96,10 @@ impl Pages for ClientPages {
         let limit = self.client.shared.options.limit;
         let read = || Box::pin(self.client.query(query.clone()));
         let (executed, page) = join(self.executed(), read()).await;
-        let mut early = Some(page?);
+        let mut page = page?;
 
         let start = Instant::now();
         loop {
-            let page = match early.take() {
-                Some(page) => page,
-                None => read().await?,
-            };
             let is_recent = page.sequence >= executed || start.elapsed() >= CERTIFIED_WITHIN;
             if page.height.0 >= floor && is_recent {
                 return Ok(page);
@@ -117,6 +113,7 @@ impl Pages for ClientPages {
             }
 
             sleep(RETRY.max(start.elapsed() / 4)).await;
+            page = read().await?;
         }
     }
 
@@ -169,7 +166,8 @@ impl Keyring {
     /// Returns the confidential space that contains `key`, which may have been removed. The answer
     /// can be up to five seconds old.
     pub async fn space(&self, key: &[u8]) -> Result<Option<ConfidentialSpace>, ConfidentialError> {
-        self.0.opener.space(key).await
+        let seen = self.0.opener.find(key).await?;
+        Ok(seen.map(|seen| seen.space.clone()))
     }
 
     /// Returns the confidential spaces that overlap `prefix`, which is sent to the members.
@@ -215,7 +213,8 @@ impl Keyring {
     /// Returns `query` as the members may see it, for reading page by page with
     /// [`Client::query`] and [`Keyring::open_answer`].
     pub async fn stored_query(&self, query: Query) -> Result<Query, ConfidentialError> {
-        self.0.opener.stored_query(query).await
+        let place = self.0.opener.place_of(&query).await?;
+        self.0.opener.stored_query_at(&place, query).await
     }
 
     /// Decrypts the keys and values in `answer`, and returns the versions that do not open.
@@ -232,7 +231,9 @@ impl Keyring {
         key: &[u8],
         epoch: u32,
     ) -> Result<Arc<EpochKeys>, ConfidentialError> {
-        self.0.opener.epoch_keys(key, epoch).await
+        let seen = self.0.opener.of_stored(key, epoch).await?;
+        let seen = seen.ok_or_else(|| <ConfidentialError>::no_space(key))?;
+        self.0.opener.keys(&seen, epoch).await
     }
 
     /// Decrypts a transaction that `signer` sealed, and fails if any envelope or hidden name does
@@ -252,24 +253,8 @@ impl Keyring {
         operation: &[u8],
         signer: &PublicKey,
     ) -> Result<Bytes, ConfidentialError> {
-        self.0.opener.open_operation(operation, signer).await
-    }
-
-    /// Returns the file that proves one version of `key`, by default the newest, to an outsider.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`ConfidentialError::Neighbours`] if the file would show other records. Only
-    /// [`Entries::with_neighbours`](crate::entries::Entries::with_neighbours) can accept those.
-    pub async fn disclose(
-        &self,
-        key: &[u8],
-        version: Option<u64>,
-    ) -> Result<DisclosureFile, ConfidentialError> {
-        let file = self.0.opener.disclose(key, version).await?;
-        let checked = Neighbours::Refused.check(&file.state);
-        checked.map_err(ConfidentialError::Neighbours)?;
-        Ok(file)
+        let (opened, errors) = self.0.opener.open_partly(operation, signer).await?;
+        errors.into_iter().next().map_or(Ok(opened), Err)
     }
 
     /// Returns the current state of the space that contains `key`.
@@ -354,7 +339,7 @@ mod tests {
         is_send(keyring.query(query.clone()));
         is_send(keyring.open_operation(b"", &keyring.client().public()));
         is_send(keyring.forget(b""));
-        is_send(keyring.disclose(b"", None));
+        is_send(opener.disclose(b"", None));
         is_send(opener.query(query.clone()));
     }
 }

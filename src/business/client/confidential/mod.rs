@@ -42,12 +42,11 @@ pub(crate) use self::opening::Name;
 pub use self::opening::OpenedAnswer;
 pub(crate) use self::place::Place;
 pub use self::prepared::PreparedWrite;
-pub(crate) use self::prepared::Storage;
 pub use self::readers::Change;
 pub use self::record_proof::{CheckedRule, ProvedRecord, RecordFile, ShownPart, ShownRecord};
 pub use self::rulebook::PreparedReaders;
 pub use self::sealing::Sealer;
-pub(crate) use self::sealing::{Earlier, Sealing};
+pub(crate) use self::sealing::{Earlier, NEVER, Sealing};
 pub use self::signatures::{fingerprint, first_announcement};
 pub use crate::private_prefix::{is_possible, is_private};
 

@@ -57,11 +57,9 @@ pub trait Pages {
     /// Looks for the envelope of a forgettable value. `stand_in` is what the state has for it.
     fn envelope(
         &self,
-        _stored_key: &[u8],
-        _stand_in: &[u8],
-    ) -> impl Future<Output = Result<Fetched, Self::Error>> {
-        std::future::ready(Ok(Fetched::Absent))
-    }
+        stored_key: &[u8],
+        stand_in: &[u8],
+    ) -> impl Future<Output = Result<Fetched, Self::Error>>;
 
     /// Returns whether this process computes the answers itself, as it does from an archive. Nobody
     /// else then sees a query, and waiting cannot bring a missing envelope.
@@ -232,11 +230,6 @@ impl<P: Pages> Opener<P> {
         }
     }
 
-    /// Returns the space that contains `key`. This can be a removed space that still has entries.
-    pub async fn space(&self, key: &[u8]) -> Result<Option<ConfidentialSpace>, Failed<P>> {
-        Ok(self.find(key).await?.map(|seen| seen.space.clone()))
-    }
-
     /// Returns the key under which the ledger stores `key`. A key that is in no confidential space
     /// is stored as it is.
     pub async fn stored_key(&self, key: &[u8]) -> Result<Bytes, Failed<P>> {
@@ -326,13 +319,6 @@ impl<P: Pages> Opener<P> {
 
             sleep(DELIVERY_RETRY.max(start.elapsed() / 4)).await;
         }
-    }
-
-    /// Returns the secrets of one epoch of the space that contains the public `key`.
-    pub async fn epoch_keys(&self, key: &[u8], epoch: u32) -> Result<Arc<EpochKeys>, Failed<P>> {
-        let seen = self.of_stored(key, epoch).await?;
-        let seen = seen.ok_or_else(|| ConfidentialError::no_space(key))?;
-        self.keys(&seen, epoch).await
     }
 
     /// Like [`Opener::open`], but returns what an outsider needs to verify the content.

@@ -59,13 +59,6 @@ impl<P: Pages> Opener<P> {
         Ok(is_sealed.then(|| value.clone()))
     }
 
-    /// Returns `query` as the members may see it. A range of hidden names becomes its whole space.
-    /// A key in no space is shortened if the ledger has no entry for it.
-    pub async fn stored_query(&self, query: Query) -> Result<Query, Failed<P>> {
-        let place = self.place_of(&query).await?;
-        self.stored_query_at(&place, query).await
-    }
-
     /// Reads and decrypts all pages of the answer to `query`.
     pub async fn query(&self, query: Query) -> Result<OpenedAnswer<P::Error>, Failed<P>> {
         let place = self.place_of(&query).await?;
@@ -252,20 +245,6 @@ impl<P: Pages> Opener<P> {
         }
 
         Ok((all, errors))
-    }
-
-    /// Decrypts the keys and values in an operation that `signer` sealed. It fails if any of its
-    /// envelopes does not open.
-    pub async fn open_operation(
-        &self,
-        operation: &[u8],
-        signer: &PublicKey,
-    ) -> Result<Bytes, Failed<P>> {
-        let (opened, errors) = self.open_partly(operation, signer).await?;
-        match errors.into_iter().next() {
-            Some(error) => Err(error),
-            None => Ok(opened),
-        }
     }
 
     /// Decrypts what it can of an operation, and also returns why the rest does not open.

@@ -18,6 +18,7 @@ use consortium_records::{Difference, LIMIT_MAX, Moment, Next, Query, Range, dige
 
 use super::opener::{Failed, Opener, Pages, Seen};
 use super::{is_private, public_part};
+use crate::verify::page::{key_of, range_of};
 use crate::write::guard::{PAGE_SPACES, resume, shared_bytes};
 
 /// Where a caller's key or prefix lies.
@@ -49,11 +50,7 @@ impl Place {
 
     /// Returns the range of `query` if the members are asked for its whole space instead.
     pub(crate) fn widened_range(&self, query: &Query) -> Option<Range> {
-        let (Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) =
-            query
-        else {
-            return None;
-        };
+        let range = range_of(query)?;
         self.hides_names().then(|| range.clone())
     }
 }
@@ -91,17 +88,11 @@ impl<P: Pages> Opener<P> {
 
     /// Returns where the key or the prefix of `query` lies.
     pub(crate) async fn place_of(&self, query: &Query) -> Result<Place, Failed<P>> {
-        if let Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. } =
-            query
-        {
-            return self.place(key).await;
+        let prefix = range_of(query).map(|range| &range.prefix);
+        match prefix.or(key_of(query)) {
+            Some(key) => self.place(key).await,
+            None => Ok(Place::Plain),
         }
-        if let Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. } =
-            query
-        {
-            return self.place(&range.prefix).await;
-        }
-        Ok(Place::Plain)
     }
 
     /// Returns `query` as the members may see it, given the `place` of its key or prefix.

@@ -5,7 +5,7 @@
 //! learns results from events. Each write has a secret random *seed*, from which its salts and
 //! nonces are derived. Erase the seed once the write is settled, because it can confirm a guess.
 //!
-//! This module only carries out a [`Storage`]. `entries` chooses it, as it does for other writes.
+//! `entries` chooses which values are salted or encrypted, as it does for other writes.
 
 use std::time::Duration;
 
@@ -23,15 +23,6 @@ use crate::{ClientError, ForgettableSpace};
 
 /// How long a group waits for the members' distances, which is more than any round trip takes.
 const SURVEY_LIMIT: Duration = Duration::from_millis(500);
-
-/// An operation with plain keys and values, and what must happen to them before it is signed.
-pub(crate) struct Storage {
-    pub(crate) operation: Bytes,
-    /// The spaces whose values are salted.
-    pub(crate) forgettable: Vec<ForgettableSpace>,
-    /// Whether it has keys whose values are encrypted.
-    pub(crate) is_confidential: bool,
-}
 
 /// An operation that is safe to sign, with the values that must stay out of its block.
 pub struct PreparedWrite {
@@ -53,14 +44,11 @@ impl Keyring {
     #[crate::compiled_once]
     pub(crate) async fn prepare_as(
         &self,
-        storage: Storage,
+        mut operation: Bytes,
+        forgettable: &[ForgettableSpace],
+        is_confidential: bool,
         seed: &[u8],
     ) -> Result<PreparedWrite, ConfidentialError> {
-        let Storage {
-            mut operation,
-            forgettable,
-            is_confidential,
-        } = storage;
         let client = self.client();
 
         // The other envelopes stay, so their nonce must not reveal that of an erasable one.
@@ -75,7 +63,7 @@ impl Keyring {
             (deliveries.sized(operation), Vec::new())
         } else {
             let id = sha256(&[b"salt", seed]).to_string();
-            Box::pin(client.salted(&forgettable, &id, &operation)).await?
+            Box::pin(client.salted(forgettable, &id, &operation)).await?
         };
         values.extend_from_slice(deliveries.values());
 

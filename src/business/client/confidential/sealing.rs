@@ -26,7 +26,7 @@ use super::{ConfidentialError, Keyring, is_private};
 use crate::{ClientError, ForgettableSpace, Keystore};
 
 /// A condition that no key fulfils.
-const NEVER: Condition = Condition::Version(u64::MAX);
+pub(crate) const NEVER: Condition = Condition::Version(u64::MAX);
 
 /// An operation that has passed the guard, and is to be sealed.
 pub(crate) struct Sealing<'a> {
@@ -431,10 +431,7 @@ impl Keyring {
 
     /// Fails if the client remembers another space for one of the keys of `opened`.
     pub async fn check_spaces(&self, opened: &Transaction) -> Result<(), ConfidentialError> {
-        for (key, _) in &opened.conditions {
-            self.check_space_of(key).await?;
-        }
-        for (key, _) in &opened.changes {
+        for key in Vec::from_iter(opened.keys()) {
             self.check_space_of(key).await?;
         }
         Ok(())

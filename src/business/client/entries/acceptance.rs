@@ -45,10 +45,8 @@ impl Entries {
         acceptance.check_records().await?;
         if has_private_key(agreement.ordinary_terms()) {
             let keyring = writer.keyring()?;
-            let checked = Box::pin(keyring.check_spaces(opened)).await;
-            checked.map_err(Error::of_confidential)?;
-            let secured = Box::pin(keyring.secure_values(agreement)).await;
-            secured.map_err(Error::of_confidential)?;
+            Box::pin(keyring.check_spaces(opened)).await?;
+            Box::pin(keyring.secure_values(agreement)).await?;
         }
         Ok(acceptance)
     }

@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use consortium_records::unstable::{erasure_count_key, stated_erasures};
 use consortium_records::{Condition, Query, Version};
-use futures_util::FutureExt;
 
 use super::{Entries, Error};
 use crate::confidential::{Form, join, split};
@@ -21,12 +20,6 @@ impl Entries {
         let query = Query::Get(erasure_count_key(stored_key), None);
         let mut page = self.page_of(self.ledger_reader().origin(), query).await?;
         Ok(page.answer.entries.pop().and_then(|entry| entry.version))
-    }
-
-    /// Returns the key under which the ledger stores `key`, which may be a hidden name.
-    async fn stored_key_of(&self, key: &Bytes) -> Result<Bytes, Error> {
-        let key = &self.placement(key).await?.stored_key;
-        Ok(key.clone())
     }
 
     /// Adds the count of each key that `operation` writes, if the caller has chosen
@@ -55,7 +48,7 @@ impl Entries {
                 all.conditions.insert(position, condition);
             }
         }
-        join::<Error>(form, all).map_err(Error::of_confidential)
+        Ok(join::<Error>(form, all)?)
     }
 }
 
@@ -67,7 +60,7 @@ pub async fn erasure_condition(
     entries: &Entries,
     key: &Bytes,
 ) -> Result<(Bytes, Condition), Error> {
-    let stored_key = entries.stored_key_of(key).boxed().await?;
+    let stored_key = entries.placement(key).await?.stored_key;
     let count = entries.erasure_count(&stored_key).await?;
     Ok((erasure_count_key(&stored_key), Condition::Version(count)))
 }

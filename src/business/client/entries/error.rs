@@ -194,6 +194,16 @@ fn describe_value(value: &ComputedValue, is_private: bool) -> String {
     printable(value.as_str())
 }
 
+impl<E: Into<Error>> From<ConfidentialError<E>> for Error {
+    /// Converts an error of a keyring or an opener, whose requests fail with `E`.
+    fn from(error: ConfidentialError<E>) -> Self {
+        match error.without_request() {
+            Ok(error) => Self::Confidential(error),
+            Err(error) => error.into(),
+        }
+    }
+}
+
 impl Error {
     pub(super) fn unsupported(reason: &'static str) -> Self {
         Self::Unsupported { reason }
@@ -232,20 +242,7 @@ impl Error {
         }
 
         let why = describe_rejection(result.code, &result.value);
-        Self::Record {
-            key: key.clone(),
-            field: None,
-            message: format!("the ledger would reject it: {why}"),
-            is_unchecked: false,
-        }
-    }
-
-    /// Converts an error of a keyring or an opener, whose requests fail with `E`.
-    pub(super) fn of_confidential<E: Into<Self>>(error: ConfidentialError<E>) -> Self {
-        match error.without_request() {
-            Ok(error) => Self::Confidential(error),
-            Err(error) => error.into(),
-        }
+        Self::whole_record(key, format!("the ledger would reject it: {why}"))
     }
 
     /// Returns whether a read has failed because no quorum has confirmed that it is current.

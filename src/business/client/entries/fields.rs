@@ -205,16 +205,11 @@ pub(super) fn update_in(operation: &[u8]) -> Option<Update> {
 
 /// Returns `operation` with another `update`, which is an ordinary transaction if it has no sets.
 fn with_update(operation: &[u8], update: Update) -> Result<Bytes, Error> {
-    let has_sets = !update.sets.is_empty();
     let changed = match Operation::from_bytes(operation) {
-        Ok(Operation::Propose(old)) if has_sets => {
-            Operation::Propose(Proposal::of_update(old.parties, old.seconds, update))
-        }
         Ok(Operation::Propose(old)) => {
-            Operation::Propose(Proposal::new(old.parties, old.seconds, update.transaction))
+            Operation::Propose(Proposal::of_terms(old.parties, old.seconds, update))
         }
-        Ok(_) | Err(_) if has_sets => Operation::Update(update),
-        Ok(_) | Err(_) => Operation::Transact(update.transaction),
+        Ok(_) | Err(_) => Operation::of_terms(update),
     };
     Ok(changed.to_bytes().map_err(Error::invalid)?.into())
 }

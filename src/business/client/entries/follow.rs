@@ -393,8 +393,7 @@ impl Opening {
         }
 
         self.entries.include(change.height);
-        let seen = reader.opener.of_stored(&change.stored_key, 1).await;
-        let seen = seen.map_err(Error::of_confidential)?;
+        let seen = reader.opener.of_stored(&change.stored_key, 1).await?;
         let Some(seen) = seen.filter(|seen| seen.space.names == Names::Hidden) else {
             return Ok(None);
         };
@@ -402,7 +401,7 @@ impl Opening {
         match reader.opener.any_keys(&seen).await {
             Ok(_) => Ok(Some(seen.space.prefix.clone())),
             Err(error) if error.is_about_content() => Ok(None),
-            Err(error) => Err(Error::of_confidential(error)),
+            Err(error) => Err(error.into()),
         }
     }
 

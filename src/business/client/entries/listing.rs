@@ -16,6 +16,8 @@ use super::{Content, Entries, Entry, Error};
 use crate::Page;
 use crate::confidential::{ConfidentialError, Name, Place, is_private};
 use crate::feed::Position;
+use crate::private_prefix::has_older_data;
+use crate::verify::page::{key_of, range_of};
 
 /// The number of items in a page of a listing or a history. All their forgettable values are in
 /// memory together, so this is lower than the members allow.
@@ -86,7 +88,7 @@ impl Entries {
         let mut place = reader.place_of(&asked).await?;
         if options.is_for_proof && matches!(place, Place::Unused { .. }) {
             // A proof names its key, and before format 3 such a key could have had a plain value.
-            if reader.has_older_data() {
+            if has_older_data(reader.trust()) {
                 place = Place::Plain;
             } else if let Some(key) = key_of(&asked) {
                 return Err(Error::Confidential(ConfidentialError::no_space(key)));
@@ -101,7 +103,7 @@ impl Entries {
             }
         }
 
-        let stored = Box::pin(reader.opener.stored_query_at(&place, asked.clone())).await;
+        let stored = Box::pin(reader.opener.stored_query_at(&place, asked.clone())).await?;
         let mut entries = self.clone();
         if options.keeps_digests && entries.fetching == Fetching::All {
             entries.fetching = Fetching::Encrypted;
@@ -110,7 +112,7 @@ impl Entries {
         Ok(Request {
             entries,
             asked,
-            stored: stored.map_err(Error::of_confidential)?,
+            stored,
             place,
         })
     }
@@ -297,8 +299,8 @@ impl Request {
             let key = &entry.stored_key;
             let is_deletion = entry.content == Content::Absent && is_private(key);
             if is_deletion && reader.secret.is_some() && !names.contains_key(key) {
-                let name = Box::pin(reader.opener.name_of(key)).await;
-                if let Name::Known(name) = name.map_err(Error::of_confidential)? {
+                let name = Box::pin(reader.opener.name_of(key)).await?;
+                if let Name::Known(name) = name {
                     names.insert(key.clone(), name);
                 }
             }
@@ -376,19 +378,9 @@ impl Listing {
     #[crate::compiled_once]
     async fn skip_closed(&mut self) -> Option<()> {
         let next = self.page.query.after(&self.page.answer)?;
-        let (Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) =
-            &next
-        else {
-            return None;
-        };
-
-        let (closing, _) = self
-            .request
-            .entries
-            .reader
-            .origin()
-            .closing_at(&next)
-            .await?;
+        let range = range_of(&next)?;
+        let origin = self.request.entries.reader.origin();
+        let (closing, _) = origin.closing_at(&next).await?;
         if range.prefix.starts_with(&closing.prefix) {
             return None;
         }
@@ -403,21 +395,10 @@ impl Listing {
     }
 }
 
-/// Returns the key of a query about one key.
-fn key_of(query: &Query) -> Option<&Bytes> {
-    let (Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. }) = query
-    else {
-        return None;
-    };
-    Some(key)
-}
-
 /// Returns the key or the prefix of `query`.
 fn start_of(query: &Query) -> Bytes {
-    if let Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. } = query {
-        return range.prefix.clone();
-    }
-    key_of(query).cloned().unwrap_or_default()
+    let prefix = range_of(query).map(|range| &range.prefix);
+    prefix.or(key_of(query)).cloned().unwrap_or_default()
 }
 
 /// Returns the entries of `answer`, followed by both sides of each difference.

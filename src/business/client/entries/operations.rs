@@ -42,8 +42,8 @@ impl Entries {
             return Ok(may_match.then(Vec::new));
         };
 
-        let opened = Box::pin(self.reader.opener.open_partly(&operation, &sealer)).await;
-        let (opened, failures) = opened.map_err(Error::of_confidential)?;
+        let opener = &self.reader.opener;
+        let (opened, failures) = Box::pin(opener.open_partly(&operation, &sealer)).await?;
         let keys = private_keys(&opened);
         if failures.is_empty() && !keys.iter().any(|key| key.starts_with(prefix)) {
             return Ok(None);
@@ -72,8 +72,7 @@ impl Entries {
         self.reader.require_genesis()?;
         self.require_openable(sealed)?;
 
-        let opened = Box::pin(self.reader.opener.open_transaction(sealed, signer)).await;
-        opened.map_err(Error::of_confidential)
+        Ok(Box::pin(self.reader.opener.open_transaction(sealed, signer)).await?)
     }
 
     /// Like [`Entries::open_transaction`], for the transaction or the update of `agreement`.

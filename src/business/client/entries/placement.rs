@@ -22,6 +22,7 @@ pub struct Placement {
 impl Entries {
     /// Returns how a value for `key` would be stored. Fails for a key under `_private/` that is in
     /// no space, because it may be a hidden name with a mistyped prefix, which must not be sent.
+    #[crate::compiled_once]
     pub async fn placement(&self, key: &[u8]) -> Result<Placement, Error> {
         if !is_private(key) {
             return Ok(Placement {
@@ -31,21 +32,18 @@ impl Entries {
         }
 
         let keyring = self.writer()?.keyring()?;
-        let placed = Box::pin(async {
-            let Some(space) = keyring.space(key).await? else {
-                return Err(ConfidentialError::no_space(key));
-            };
-            let stored_key = keyring.stored_key(key).await?;
+        let Some(space) = keyring.space(key).await? else {
+            return Err(Error::Confidential(ConfidentialError::no_space(key)));
+        };
+        let stored_key = keyring.stored_key(key).await?;
 
-            // A client that cannot write the value must learn that before it sends anything.
-            keyring.epoch_keys(&space.prefix, space.epoch).await?;
+        // A client that cannot write the value must learn that before it sends anything.
+        keyring.epoch_keys(&space.prefix, space.epoch).await?;
 
-            Ok(Placement {
-                stored_key,
-                overhead_bytes: ENVELOPE_BYTES + key.len(),
-            })
-        });
-        placed.await.map_err(Error::of_confidential)
+        Ok(Placement {
+            stored_key,
+            overhead_bytes: ENVELOPE_BYTES + key.len(),
+        })
     }
 
     /// Returns the content of a `version` of `stored_key` that the caller has read itself.

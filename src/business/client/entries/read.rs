@@ -204,8 +204,7 @@ impl Entries {
             return Err(Error::Confidential(ConfidentialError::no_space(key)));
         }
 
-        let file = Box::pin(self.reader.opener.disclose(key, version)).await;
-        let mut file = file.map_err(Error::of_confidential)?;
+        let mut file = Box::pin(self.reader.opener.disclose(key, version)).await?;
         self.prepare_for_file(file.proof_mut()).await?;
         Ok(file)
     }
@@ -231,8 +230,8 @@ impl Entries {
             Place::Plain => Ok(Some(Bytes::copy_from_slice(key))),
             Place::Unused { .. } => Ok(None),
             Place::Space(seen) => {
-                let stored_key = Box::pin(self.reader.opener.stored_key_in(&seen, key)).await;
-                stored_key.map(Some).map_err(Error::of_confidential)
+                let stored_key = Box::pin(self.reader.opener.stored_key_in(&seen, key)).await?;
+                Ok(Some(stored_key))
             }
         }
     }

@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use consortium_blocks::Feature;
 use consortium_committee::Height;
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_engine_client::unstable::lock;
@@ -27,6 +26,7 @@ use crate::TrustRoot;
 use crate::confidential::{
     ConfidentialError, Fetched, Header, Opener, Place, is_possible, is_private,
 };
+use crate::private_prefix::has_older_data;
 
 /// The number of remembered forgettable spaces at which the cache starts over.
 const PREFIXES_MAX: usize = 1024;
@@ -130,13 +130,6 @@ impl Reader {
         is_possible(self.trust().genesis())
     }
 
-    /// Returns whether the ledger can have entries from before format 3.
-    pub(super) fn has_older_data(&self) -> bool {
-        self.trust().genesis().is_none_or(|genesis| {
-            !genesis.rules().has(Feature::ConfidentialSpaces) || genesis.successor_of.is_some()
-        })
-    }
-
     /// Returns whether confidential spaces can exist, and can be verified.
     fn finds_spaces(&self) -> bool {
         self.trust().genesis().is_some() && self.has_spaces()
@@ -146,16 +139,14 @@ impl Reader {
         if !self.finds_spaces() {
             return Ok(Place::Plain);
         }
-        let place = Box::pin(self.opener.place(key)).await;
-        place.map_err(Error::of_confidential)
+        Ok(Box::pin(self.opener.place(key)).await?)
     }
 
     pub(super) async fn place_of(&self, query: &Query) -> Result<Place, Error> {
         if !self.finds_spaces() {
             return Ok(Place::Plain);
         }
-        let place = Box::pin(self.opener.place_of(query)).await;
-        place.map_err(Error::of_confidential)
+        Ok(Box::pin(self.opener.place_of(query)).await?)
     }
 
     pub(super) fn form(&self, key: &[u8], value: &[u8]) -> StoredForm {
@@ -229,8 +220,7 @@ impl Reader {
             return Ok(self.without_space(stored.key));
         };
 
-        let opened = self.opener.open(stored.key, client, stored.value).await;
-        let opened = opened.map_err(Error::of_confidential)?;
+        let opened = self.opener.open(stored.key, client, stored.value).await?;
         *name = opened.key.into();
         Ok(Content::Value(opened.value.into()))
     }
@@ -274,8 +264,7 @@ impl Reader {
             return Ok(Content::Withheld);
         }
 
-        let fetched = self.opener.fetch(key, stand_in).await;
-        Ok(match fetched.map_err(Error::of_confidential)? {
+        Ok(match self.opener.fetch(key, stand_in).await? {
             Fetched::Envelope(value) if StoredForm::of(key, &value) == StoredForm::Envelope => {
                 self.without_space(key)
             }
@@ -295,17 +284,16 @@ impl Reader {
 
     /// Returns whether the salted digest under the stored `key` stands for an envelope.
     async fn is_encrypted(&self, key: &[u8]) -> Result<bool, Error> {
-        if !is_private(key) || !self.has_older_data() {
+        if !is_private(key) || !has_older_data(self.trust()) {
             return Ok(is_private(key));
         }
 
-        let space = self.opener.of_stored(key, 1).await;
-        Ok(space.map_err(Error::of_confidential)?.is_some())
+        Ok(self.opener.of_stored(key, 1).await?.is_some())
     }
 
     /// Returns whether a value under `key` that looks like a salted digest is one.
     async fn is_forgettable(&self, key: &Bytes, height: Height) -> Result<bool, Error> {
-        if !self.has_older_data() {
+        if !has_older_data(self.trust()) {
             return Ok(true);
         }
 

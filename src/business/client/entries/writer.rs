@@ -21,7 +21,7 @@ use super::path::Path;
 use super::source::Origin;
 use super::{Entries, Error};
 use crate::confidential::{
-    ConfidentialError, Keyring, PreparedWrite, Sealing, Storage, is_possible, is_private_write,
+    ConfidentialError, Keyring, PreparedWrite, Sealing, is_possible, is_private_write,
     private_keys, split,
 };
 use crate::{Client, ClientError, ForgettableSpace, Keystore};
@@ -151,13 +151,7 @@ pub(super) fn changed_keys(operation: &[u8]) -> Vec<Bytes> {
     let Some((form, transaction)) = split(operation) else {
         return Vec::new();
     };
-    let set = form.sets().iter().flat_map(|set| &set.keys).cloned();
-    transaction
-        .changes
-        .into_iter()
-        .map(|(key, _)| key)
-        .chain(set)
-        .collect()
+    form.changed_keys(&transaction)
 }
 
 /// A client, with a keyring for the operations that need one.
@@ -262,7 +256,7 @@ impl Writer {
     pub(super) async fn own_name(&self) -> Result<Who, Error> {
         let keyring = self.keyring()?;
         let name = self.own_name.get_or_try_init(|| keyring.own_name()).await;
-        name.cloned().map_err(Error::of_confidential)
+        Ok(name?.clone())
     }
 
     async fn send_sealed(
@@ -278,10 +272,8 @@ impl Writer {
             id: ids.map(|ids| ids.plan.as_str()),
         };
 
-        let sent = keyring
-            .seal_and_send(&write, ids.map(Ids::named), wait)
-            .await;
-        let (submitted, has_new_epoch) = sent.map_err(Error::of_confidential)?;
+        let named = ids.map(Ids::named);
+        let (submitted, has_new_epoch) = keyring.seal_and_send(&write, named, wait).await?;
         Ok(Sent {
             submitted,
             has_new_epoch,
@@ -296,8 +288,7 @@ impl Writer {
             return Ok(key.clone());
         }
 
-        let stored_key = Box::pin(self.keyring()?.key_to_forget(key)).await;
-        stored_key.map_err(Error::of_confidential)
+        Ok(Box::pin(self.keyring()?.key_to_forget(key)).await?)
     }
 }
 
@@ -309,19 +300,11 @@ impl Keyring {
         operation: Bytes,
         seed: &[u8],
     ) -> Result<PreparedWrite, ConfidentialError> {
-        let storage = storage_of(self.client(), operation).await?;
-        self.prepare_as(storage, seed).await
+        let checked = Checked::for_keyring(self.client(), operation).await?;
+        let is_confidential = !checked.private_keys.is_empty();
+        self.prepare_as(checked.operation, &checked.spaces, is_confidential, seed)
+            .await
     }
-}
-
-/// Chooses the storage of a write that is signed later.
-async fn storage_of(client: &Client, operation: Bytes) -> Result<Storage, ClientError> {
-    let checked = Checked::for_keyring(client, operation).await?;
-    Ok(Storage {
-        is_confidential: !checked.private_keys.is_empty(),
-        operation: checked.operation,
-        forgettable: checked.spaces,
-    })
 }
 
 impl Entries {
@@ -391,7 +374,6 @@ impl Entries {
             return Ok(operation);
         }
 
-        let sealed = Box::pin(writer.keyring()?.seal_for_dry_run(&operation)).await;
-        sealed.map_err(Error::of_confidential)
+        Ok(Box::pin(writer.keyring()?.seal_for_dry_run(&operation)).await?)
     }
 }

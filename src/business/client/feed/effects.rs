@@ -110,10 +110,7 @@ impl Interest {
             | Operation::AcceptUpdate(..)
             | Operation::Reject(_)) => {
                 let matches = |transaction: &Transaction| {
-                    transaction
-                        .changes
-                        .iter()
-                        .any(|(key, _)| self.may_match(key))
+                    transaction.changed_keys().any(|key| self.may_match(key))
                 };
                 if !step.outline().as_deref().is_none_or(matches) {
                     return Some(Vec::new());

@@ -24,11 +24,11 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consortium_api::{Chosen, Event, EventFilter, ProblemCode, Usage};
+use consortium_api::{Chosen, Event, EventFilter, ProblemCode};
 use consortium_application::kv;
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
-use consortium_engine_client::unstable::{invalid, malformed, since};
+use consortium_engine_client::unstable::{invalid, malformed};
 use consortium_records::{record_of_part, without_epoch};
 
 pub use self::change::{Cause, Change, Kind};
@@ -37,7 +37,7 @@ pub(crate) use self::effects::before_tag;
 pub use self::position::{ParsePositionError, Position};
 use self::votes::UnrelatedBallots;
 use crate::confidential::{Header, is_possible, is_private};
-use crate::{Api, AskError, Client, ClientError, Members, Proved, Tail, TrustRoot};
+use crate::{AskError, Client, ClientError, Members, Proved, Tail, TrustRoot};
 
 const UNKNOWN_NAME: &str = "the hidden name of a deleted key does not open";
 
@@ -288,7 +288,8 @@ impl Feed {
         let may_remove =
             |effect: &Change| !matches!(effect.cause, None | Some(Cause::Grant | Cause::Erasure));
         if effects.iter().any(may_remove) || before.is_removing && base.height > height {
-            (after.is_removing, height) = removals(&self.members, &self.rules, base.height).await?;
+            (after.is_removing, height) =
+                self.members.is_removing(base.height, &self.rules).await?;
             if before.is_removing && !after.is_removing {
                 let cause = effects
                     .pop_if(|effect| effect.cause.is_some())
@@ -382,24 +383,6 @@ impl Feed {
             None => change,
         }))
     }
-}
-
-/// Returns whether a removal is in progress at a height from `floor` on, and that height. No
-/// proof shows this, so f + 1 members must agree.
-#[crate::compiled_once]
-async fn removals(
-    members: &Members,
-    rules: &TrustRoot,
-    floor: Height,
-) -> Result<(bool, Height), AskError> {
-    let limit = members.limit();
-    let ask = |api: Api| async move {
-        let usage = since(floor, || api.usage(limit), |usage: &Usage| usage.height).await?;
-        Ok((usage.removals > 0, usage.height))
-    };
-
-    let agreed = members.agreed(rules.faults(), ask, |one, other| one.0 == other.0);
-    agreed.await?.into_iter().min().ok_or(AskError::Silent)
 }
 
 fn all_events(members: &Members, reader: Option<PublicKey>, from: u64, rules: &TrustRoot) -> Tail {

@@ -85,10 +85,9 @@ fn may_change(moved: &[u8], interest: &Interest) -> bool {
         return true;
     };
     match operation {
-        Operation::Transact(transaction) => {
-            let mut changes = transaction.changes.iter();
-            changes.any(|(key, _)| interest.may_match(key))
-        }
+        Operation::Transact(transaction) => transaction
+            .changed_keys()
+            .any(|key| interest.may_match(key)),
         Operation::Update(_) => operation.keys().iter().any(|key| interest.may_match(key)),
         Operation::Forget(key) => interest.may_match(&key) || is_for_fields(&key),
         Operation::ClaimSpace(prefix, _)

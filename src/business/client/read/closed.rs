@@ -29,6 +29,7 @@ use consortium_engine_client::unstable::{
 use consortium_records::{Closing, Next, Phase, Query, Range, digest_in, first_key, stand_in};
 
 use super::records::PageRequest;
+use crate::verify::page::range_of;
 use crate::{Api, AskError, CertifiedValue, Members, Page, TrustRoot};
 
 /// Returns the query for the closing in which `query` starts.
@@ -51,9 +52,7 @@ pub fn dropped_at<'a>(query: &Query, closings: &'a Page) -> Option<&'a Closing> 
 pub(crate) fn current_since_us(query: &Query, is_pinned: bool, closings: &Page) -> Option<u64> {
     let closing = dropped_at(query, closings)?;
     // A wider listing goes on to keys that are still open.
-    let is_wider = matches!(query, Query::List(range, _) | Query::Diff(range, ..)
-        | Query::Histories { range, .. }
-        if !range.prefix.starts_with(&closing.prefix));
+    let is_wider = range_of(query).is_some_and(|range| !range.prefix.starts_with(&closing.prefix));
     Some(if is_wider && !is_pinned {
         closings.time_us
     } else {
@@ -140,11 +139,7 @@ impl Page {
         page.answer.next = closing.end().map(Next::Key);
         page.answer.next_version = None;
 
-        let is_range = matches!(
-            self.query,
-            Query::List(..) | Query::Diff(..) | Query::Histories { .. }
-        );
-        is_range.then_some(page)
+        range_of(&self.query).and(Some(page))
     }
 }
 

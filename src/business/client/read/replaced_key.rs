@@ -43,7 +43,14 @@ impl Members {
         if let Some(key) = reader
             && is_possible(rules.genesis())
         {
-            let watch = KeyWatch::new(self.clone(), rules.faults(), key);
+            let watch = KeyWatch {
+                members: self.clone(),
+                faults: rules.faults(),
+                key,
+                checked_at: None,
+                was_named: false,
+                lost_at: None,
+            };
             return with_gate(tail, Box::new(watch));
         }
         tail
@@ -57,17 +64,6 @@ impl EventGate for KeyWatch {
 }
 
 impl KeyWatch {
-    fn new(members: Members, faults: usize, key: PublicKey) -> Self {
-        Self {
-            members,
-            faults,
-            key,
-            checked_at: None,
-            was_named: false,
-            lost_at: None,
-        }
-    }
-
     /// Fails if the follower must not pass `event`. It is safe to cancel.
     async fn admit_event(&mut self, event: &Event) -> Result<(), AskError> {
         if event.result.code != 0 || Bug::ReplacedKeyIgnored.is_planted() {

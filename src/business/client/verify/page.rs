@@ -5,7 +5,7 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_engine_client::unstable::unproved;
-use consortium_records::{Answer, Query, check_answer};
+use consortium_records::{Answer, Query, Range, check_answer};
 
 use crate::{ClientError, TrustRoot};
 
@@ -76,4 +76,22 @@ pub(super) fn answer_at(
         ));
     }
     Ok((query, answer))
+}
+
+/// Returns the key of a query that is about a single key.
+pub(crate) fn key_of(query: &Query) -> Option<&Bytes> {
+    let (Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. }) = query
+    else {
+        return None;
+    };
+    Some(key)
+}
+
+/// Returns the range of a query that lists entries.
+pub(crate) fn range_of(query: &Query) -> Option<&Range> {
+    let (Query::List(range, _) | Query::Diff(range, ..) | Query::Histories { range, .. }) = query
+    else {
+        return None;
+    };
+    Some(range)
 }

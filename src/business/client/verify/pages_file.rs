@@ -15,7 +15,7 @@ use consortium_records::{Answer, Closing, LIMIT_MAX, Next, Phase, Query, first_k
 use serde::{Deserialize, Serialize};
 
 use super::file_kind::{is_of_kind, layout, parse};
-use super::page::answer_at;
+use super::page::{answer_at, range_of};
 use crate::{ClientError, Page, TrustRoot};
 
 const KIND: &str = "consortium pages 1";
@@ -180,10 +180,7 @@ fn join(pages: Vec<(Query, Answer)>) -> Result<Vec<ProvedAnswer>, ClientError> {
 /// Returns the first closing in `closings`, if `query` reads a range of keys that starts in it and
 /// the members have begun to drop it.
 pub(crate) fn dropped_at_start<'a>(query: &Query, closings: &'a Answer) -> Option<&'a Closing> {
-    let is_range = matches!(
-        query,
-        Query::List(..) | Query::Diff(..) | Query::Histories { .. }
-    );
+    let is_range = range_of(query).is_some();
     let closing = closings.closings.first()?;
     let is_inside = first_key(query)?.starts_with(&closing.prefix);
     (is_range && is_inside && closing.phase >= Phase::Dropping).then_some(closing)

@@ -150,12 +150,7 @@ impl Members {
             return Ok(false);
         }
 
-        let query = Query::Confidential {
-            key: Bytes::copy_from_slice(key),
-            reader: None,
-            from: 0,
-            limit: 1,
-        };
+        let query = Query::confidential(Bytes::copy_from_slice(key));
         let space = self.query(query, trust).await?.answer.confidential;
         Ok(space.is_some_and(|space| space.names == Names::Hidden))
     }

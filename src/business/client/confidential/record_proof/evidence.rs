@@ -125,9 +125,7 @@ impl Evidence {
         let entry = page.answer.entries.first();
         let entry = entry.filter(|entry| entry.key == RULEBOOK);
         let text = entry.and_then(|entry| entry.version.as_ref()?.value.as_deref());
-        let rulebook = text.and_then(|text| Rulebook::parse(str::from_utf8(text).ok()?).ok());
-
-        let rulebook = rulebook.map(Arc::new);
+        let rulebook = text.and_then(parse_rulebook).map(Arc::new);
         self.states.push(State { page, rulebook });
     }
 
@@ -480,4 +478,9 @@ fn object_of(fields: &[(String, String)]) -> Bytes {
         format!("{}:{value}", serde_json::Value::from(name.as_str()))
     };
     format!("{{{}}}", Vec::from_iter(fields.iter().map(pair)).join(",")).into()
+}
+
+/// Parses the stored text of a rulebook, or returns `None` if this release cannot read it.
+pub(crate) fn parse_rulebook(text: &[u8]) -> Option<Rulebook> {
+    Rulebook::parse(str::from_utf8(text).ok()?).ok()
 }

@@ -16,7 +16,7 @@ use consortium_engine_client::unstable::unproved;
 use consortium_records::{Version, raw_fields};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::evidence::{Evidence, Lack};
+pub(crate) use self::evidence::{Evidence, Lack, parse_rulebook};
 pub(crate) use self::totals::has_counter;
 use super::DisclosureFile;
 use super::disclosure::Fields as DisclosureFields;

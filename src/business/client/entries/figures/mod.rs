@@ -17,6 +17,7 @@ use consortium_rulebook::{Figures, Month, Rulebook, Space, Tally, View};
 pub use self::present::{Periods, ReadTallies};
 pub use self::proof::ProvedTotals;
 use super::{Content, Entries, Entry, Error};
+use crate::confidential::record_proof::parse_rulebook;
 
 /// Returns the record of `entry` as [`Space::figures_of`] takes it.
 pub fn view_of(entry: &Entry) -> View {
@@ -28,10 +29,6 @@ pub fn view_of(entry: &Entry) -> View {
         json: json.clone(),
         hidden: hidden.collect(),
     }
-}
-
-fn parse_rulebook(text: &[u8]) -> Option<Rulebook> {
-    Rulebook::parse(str::from_utf8(text).ok()?).ok()
 }
 
 impl Entries {

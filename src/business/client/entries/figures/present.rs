@@ -171,10 +171,11 @@ impl Entries {
         tallies: &mut Tallies,
     ) -> Result<(), Error> {
         let prefix = declared.total.key_prefix();
-        let mut keys = Vec::new();
-        for group in groups {
-            keys.push([prefix.as_bytes(), group].concat());
-        }
+        let keys = Vec::from_iter(
+            groups
+                .iter()
+                .map(|&group| [prefix.as_bytes(), group].concat()),
+        );
 
         let mut reads = Vec::new();
         for key in &keys {

@@ -11,9 +11,9 @@ use consortium_records::unstable::TOTALS;
 use consortium_records::{Entry as StoredEntry, LIMIT_MAX, Moment, Query, RULEBOOK, Range};
 use consortium_rulebook::{Figures, Month, Space, Tallies, View};
 
-use super::parse_rulebook;
 use super::past::{NO_HISTORY, has_history};
 use super::present::{self, Periods};
+use crate::confidential::record_proof::parse_rulebook;
 use crate::entries::{Entries, Error};
 use crate::{PagesFile, ProvedAnswer};
 

@@ -221,9 +221,11 @@ impl Opening {
         let Ok(page) = origin.page_in(counter.height, Query::Get(key, None)).await else {
             return Ok(None);
         };
-        let entry = page.answer.entries.first();
-        let progress = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
-        Ok(progress.is_none().then_some(mark))
+        let is_complete = page
+            .answer
+            .versions()
+            .all(|version| version.value.is_none());
+        Ok(is_complete.then_some(mark))
     }
 
     /// Returns the block of the rulebook before `block`, if it has the counter of `total`.
@@ -250,8 +252,7 @@ impl Opening {
             page => page?,
         };
 
-        let entry = page.answer.entries.first();
-        let version = entry.and_then(|entry| entry.version.as_ref());
+        let version = page.answer.versions().next();
         let value = version.and_then(|version| version.value.as_ref());
         let count = value.and_then(|value| total.declared.counter().from_value(value));
         Ok(Counter {

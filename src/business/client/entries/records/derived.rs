@@ -92,7 +92,7 @@ impl Opening {
         pending.changes = self.changes_before_derivation(request, facts).await?;
         let mut records = facts.records.values();
         pending.is_correction = records.any(|current| current.dispute.is_some());
-        let now_us = self.pending_times_us().await.later();
+        let now_us = self.pending_times_us().later();
 
         // A record can be computed from another one of the same transaction, in any order.
         while !waiting.is_empty() {

@@ -293,7 +293,7 @@ impl Opening {
         Ok(new.map(|new| current.effect(key, new)))
     }
 
-    pub(super) async fn pending_times_us(&self) -> Times {
+    pub(super) fn pending_times_us(&self) -> Times {
         let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Times {
             clock_us: u64::try_from(clock.as_micros()).unwrap_or(u64::MAX),
@@ -324,7 +324,7 @@ impl Opening {
         let Times {
             clock_us,
             ledger_us,
-        } = self.pending_times_us().await;
+        } = self.pending_times_us();
         let height = self.ledger.writer()?.client.shared.known_height();
 
         for effect in &writes {

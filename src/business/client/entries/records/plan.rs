@@ -24,11 +24,8 @@ use super::open::Record;
 use super::pending::{Current, Effect};
 use super::request::{Request, Terms, is_keyless, is_marked, values_in};
 use super::split::{Split, Write, is_deletion, is_private_in};
-use crate::confidential::{ConfidentialError, Form, is_private, join};
+use crate::confidential::{ConfidentialError, Form, NEVER, is_private, join};
 use crate::entries::Error;
-
-/// A condition that no key fulfils.
-const NEVER: Condition = Condition::Version(u64::MAX);
 
 /// The number of ordinary conditions and changes that the ledger allows in an agreement or update.
 const ORDINARY_KEYS_MAX: usize = 256;
@@ -58,9 +55,7 @@ impl Plan {
 
     /// Returns the keys that it changes, apart from the parts.
     pub(super) fn keys(&self) -> Vec<Bytes> {
-        let changed = self.transaction.changed_keys();
-        let set = self.form.sets().iter().flat_map(|set| &set.keys);
-        changed.chain(set).cloned().collect()
+        self.form.changed_keys(&self.transaction)
     }
 
     /// Makes the write start again if one of these keys no longer has its version. A proposal takes
@@ -85,7 +80,7 @@ impl Plan {
         for (key, part) in self.parts {
             transaction = transaction.put(key, part);
         }
-        join::<Error>(self.form, transaction).map_err(Error::of_confidential)
+        Ok(join::<Error>(self.form, transaction)?)
     }
 }
 

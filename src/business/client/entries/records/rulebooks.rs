@@ -16,6 +16,7 @@ use consortium_rulebook::{Group, Rulebook};
 use tokio::time::Instant;
 
 use super::erasure::groups_of_all_rulebooks;
+use crate::confidential::record_proof::parse_rulebook;
 use crate::entries::{Entries, Error};
 
 /// The number of parsed rulebooks at which the cache starts over. Each can take about a megabyte.
@@ -229,11 +230,8 @@ impl Entries {
                 Lookup::NeedsText(adopted) => {
                     let query = Query::Get(RULEBOOK.into(), Some(Moment::Time(adopted.0)));
                     let entry = reader.origin().page(query).await?.answer.entries.pop();
-                    let text = entry
-                        .and_then(|entry| entry.version?.value)
-                        .unwrap_or_default();
-                    let rulebook = str::from_utf8(&text).ok();
-                    let rulebook = rulebook.and_then(|text| Rulebook::parse(text).ok());
+                    let text = entry.and_then(|entry| entry.version?.value);
+                    let rulebook = parse_rulebook(&text.unwrap_or_default());
                     rulebooks.known().insert(adopted, rulebook);
                 }
             }
@@ -331,8 +329,7 @@ impl Entries {
         let mut blocks = Adoptions::new();
         let mut next = Some(first);
         while let Some(page) = next {
-            let versions = page.answer.versions();
-            for version in versions {
+            for version in page.answer.versions() {
                 let value = version.value.as_deref();
                 let parties = value.and_then(RulebookParties::from_value);
                 let approvers = parties.map(|parties| parties.approved).unwrap_or_default();

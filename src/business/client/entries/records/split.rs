@@ -239,10 +239,6 @@ impl Write<'_> {
         Err(mismatch(first, message))
     }
 
-    fn field(&self, name: &str) -> Option<&Field> {
-        self.space.field(name)
-    }
-
     fn fields_of(&self, group: &Group, object: &Object) -> Object {
         object.select(|name| group.fields.iter().any(|field| field == name))
     }
@@ -403,7 +399,11 @@ impl Write<'_> {
                 || can_take_over && self.takes_over(group);
         }
 
-        let is_optional = |name: &String| self.field(name).is_some_and(|field| field.is_optional);
+        let is_optional = |name: &String| {
+            self.space
+                .field(name)
+                .is_some_and(|field| field.is_optional)
+        };
         !(is_empty(&old) && is_empty(&new) && group.fields.iter().all(is_optional))
     }
 
@@ -430,7 +430,11 @@ impl Write<'_> {
         let old = &self.old.fields;
         let exists = old.names().next().is_some() || !self.old.references.is_empty();
         let is_known = |name: &String| {
-            old.has(name) || self.field(name).is_some_and(|field| field.is_optional)
+            old.has(name)
+                || self
+                    .space
+                    .field(name)
+                    .is_some_and(|field| field.is_optional)
         };
         let has_parties = exists && group.reader_fields.iter().all(is_known);
         let record = if has_parties { old } else { &self.new };
@@ -579,7 +583,7 @@ impl Write<'_> {
     ) -> Result<PartReference, Mismatch> {
         for name in &group.reader_fields {
             let company = self.new.filled(name).map(serde_json::from_str::<String>);
-            let is_valid = self.field(name).is_some_and(|field| match company {
+            let is_valid = self.space.field(name).is_some_and(|field| match company {
                 Some(company) => {
                     company.is_ok_and(|company| self.rulebook.can_name(field, &company))
                 }

@@ -86,7 +86,7 @@ impl Entries {
         // when it seals its parts.
         if !plan.parts.is_empty() {
             let accepted = self.writer()?.keyring()?.require_accepted(plan.readers());
-            accepted.boxed().await.map_err(Error::of_confidential)?;
+            accepted.boxed().await?;
         }
         let guards = plan.guards.clone();
         Ok((self.with_placeholders(plan).await?, guards))
@@ -276,7 +276,7 @@ impl Entries {
         for (key, _) in parts {
             all = all.put(key, placeholder());
         }
-        join::<Error>(form, all).map_err(Error::of_confidential)
+        Ok(join::<Error>(form, all)?)
     }
 
     /// Returns `operation` with public records, parts and conditions on the records' versions, for

@@ -22,7 +22,7 @@ use consortium_records::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::unsaved::without_saving;
-use crate::confidential::{Form, is_private, join, split};
+use crate::confidential::{ConfidentialError, Form, is_private, join, split};
 use crate::entries::fields::end_of_conditions;
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::path::{Executed, Request};
@@ -67,7 +67,7 @@ impl Terms {
     fn encode_with(mut self, conditions: Vec<(Bytes, Condition)>) -> Result<Bytes, Error> {
         let end = end_of_conditions(&self.transaction);
         self.transaction.conditions.splice(end..end, conditions);
-        join::<Error>(self.form, self.transaction).map_err(Error::of_confidential)
+        Ok(join::<Error>(self.form, self.transaction)?)
     }
 }
 
@@ -111,8 +111,6 @@ impl Entries {
     /// # Errors
     /// Fails like [`Entries::list`].
     pub async fn own_proposals(&self) -> Result<Vec<consortium_records::Agreement>, Error> {
-        use crate::confidential::ConfidentialError;
-
         let name = match Box::pin(self.writer()?.own_name()).await {
             Err(Error::Confidential(ConfidentialError::UnknownName { .. })) => {
                 return Ok(Vec::new());

@@ -52,11 +52,9 @@ impl Entries {
         let earlier = Earlier::of(attempt.signer, &attempt.operation);
         let earlier = earlier.ok_or(ClientError::Conflict)?;
         let write = sealing_of(&rebuilt.checked, id);
-        let sealed = keyring.seal_write(&write, Some(&earlier)).await;
-        let (sealed, deliveries) = sealed.map_err(Error::of_confidential)?;
+        let (sealed, deliveries) = keyring.seal_write(&write, Some(&earlier)).await?;
 
-        let compared = keyring.compare_repeated(&deliveries).await;
-        compared.map_err(Error::of_confidential)?;
+        keyring.compare_repeated(&deliveries).await?;
         rebuilt.has_erasable_values |= !deliveries.is_empty();
         Ok(sealed)
     }
@@ -70,8 +68,7 @@ impl Entries {
     ) -> Result<Vec<Bytes>, Error> {
         let keyring = self.writer()?.keyring()?;
         let write = sealing_of(checked, id);
-        let sealed = keyring.seal_write(&write, None).await;
-        let (sealed, _) = sealed.map_err(Error::of_confidential)?;
+        let (sealed, _) = keyring.seal_write(&write, None).await?;
 
         let mut all = forms_in_history(keyring.client(), &sealed).await;
         all.push(sealed);
@@ -91,7 +88,7 @@ impl Entries {
 
         let keyring = self.writer()?.keyring()?;
         let reported = keyring.report_unmet(rebuilt.checked.operation(), submitted);
-        Box::pin(reported).await.map_err(Error::of_confidential)
+        Ok(Box::pin(reported).await?)
     }
 }
 
@@ -126,9 +123,9 @@ async fn forms_in_history(client: &Client, sealed: &Bytes) -> Vec<Bytes> {
     let mut signers = client.shared.listed_keys().await.unwrap_or_default();
     signers.push(client.public());
 
-    let entries = page.answer.entries.iter();
-    let versions = entries
-        .filter_map(|entry| entry.version.as_ref())
+    let versions = page
+        .answer
+        .versions()
         .filter(|version| signers.contains(&version.client) && version.value.is_some());
 
     let suffixes = epoch_suffixes(&value);

@@ -17,7 +17,7 @@ use super::declarations;
 use super::source::MemberAnswers;
 use super::spaces::{Space, Spaces};
 use super::{Check, Inspected, quoted};
-use crate::private_prefix::is_private;
+use crate::private_prefix::{has_older_data, is_private};
 use crate::{AskError, ForgettableSpace, Shared};
 
 /// How long a client expects a space that it has asked for. Evicting the keys under a prefix can
@@ -351,7 +351,7 @@ impl Checker<'_> {
             ),
             // The prefix is mistyped, or its space has been removed.
             None => (
-                !self.spaces.source.has_older_data(),
+                !has_older_data(&self.shared.rules),
                 &key[key.len().saturating_sub(TAG_DIGITS)..],
             ),
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{Encoding, Problem, ProblemCode};
-use consortium_blocks::{Feature, Genesis, LedgerRules};
+use consortium_blocks::{Genesis, LedgerRules};
 use consortium_committee::{Height, Sizes};
 use consortium_confidential::Names;
 use consortium_engine_client::unstable::{malformed, since};
@@ -255,24 +255,12 @@ impl MemberAnswers {
             return Ok(*names);
         }
 
-        let query = Query::Confidential {
-            key: space.prefix.clone(),
-            reader: None,
-            from: 0,
-            limit: 1,
-        };
-        let answer = self.query(query).await?;
+        let answer = self
+            .query(Query::confidential(space.prefix.clone()))
+            .await?;
         let names = answer.confidential.map(|space| space.names);
         self.names.insert(space.prefix.clone(), names);
         Ok(names)
-    }
-
-    /// Returns whether the ledger can have keys from before `_private/` was reserved.
-    pub(super) fn has_older_data(&self) -> bool {
-        let genesis = self.rules.genesis();
-        genesis.is_none_or(|genesis| {
-            !genesis.rules().has(Feature::ConfidentialSpaces) || genesis.successor_of.is_some()
-        })
     }
 
     /// Returns the rules of the ledger, on whose format f + 1 members must agree.
