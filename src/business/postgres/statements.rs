@@ -1,6 +1,6 @@
 //! Runs statements in one round trip, with parameters whose SQL types follow from their Rust types.
 
-use tokio_postgres::types::{PgLsn, ToSql, Type};
+use tokio_postgres::types::{FromSqlOwned, PgLsn, ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
 /// The values of `$1`, `$2` and so on.
@@ -76,6 +76,26 @@ pub(crate) trait Statements {
     async fn rows(&self, sql: &str, values: Values<'_>) -> Result<Vec<Row>, Error>;
     async fn row(&self, sql: &str, values: Values<'_>) -> Result<Row, Error>;
     async fn optional_row(&self, sql: &str, values: Values<'_>) -> Result<Option<Row>, Error>;
+
+    /// Returns whether the query has a row.
+    async fn finds(&self, sql: &str, values: Values<'_>) -> Result<bool, Error> {
+        Ok(self.run(sql, values).await? > 0)
+    }
+
+    /// Returns the first column of the only row.
+    async fn value<T: FromSqlOwned>(&self, sql: &str, values: Values<'_>) -> Result<T, Error> {
+        Ok(self.row(sql, values).await?.get(0))
+    }
+
+    /// Returns the first column of each row.
+    async fn column<T: FromSqlOwned>(
+        &self,
+        sql: &str,
+        values: Values<'_>,
+    ) -> Result<Vec<T>, Error> {
+        let rows = self.rows(sql, values).await?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
 }
 
 macro_rules! forward {

@@ -44,7 +44,7 @@ pub(super) struct Migration<'a> {
 pub(super) async fn is_copy(client: &Client, table: &str) -> Result<bool, Error> {
     let ask = "SELECT FROM pg_trigger
         WHERE tgrelid = to_regclass($1) AND tgname = 'consortium_copy'";
-    Ok(client.run(ask, &[&table]).await? > 0)
+    client.finds(ask, &[&table]).await
 }
 
 pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result<Found, Error> {
@@ -55,7 +55,7 @@ pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result
 
     let view = qualified(namespace, name);
     let ask = "SELECT WHERE coalesce(to_regclass($1), to_regclass($2)) IS NOT NULL";
-    let is_taken = client.run(ask, &[&table, &view]).await? > 0;
+    let is_taken = client.finds(ask, &[&table, &view]).await?;
     Ok(if is_taken {
         Found::Other
     } else {
@@ -67,7 +67,7 @@ pub(super) async fn find(client: &Client, namespace: &str, name: &str) -> Result
 /// then delete the application's rows.
 pub(super) async fn is_referenced(client: &Client, table: &str) -> Result<bool, Error> {
     let ask = "SELECT FROM pg_constraint WHERE confrelid = $1::regclass";
-    Ok(client.run(ask, &[&table]).await? > 0)
+    client.finds(ask, &[&table]).await
 }
 
 pub(super) async fn create(copy: TableCopy<'_>) -> Result<(), Trouble> {
@@ -134,10 +134,9 @@ impl<'a> Migration<'a> {
             "SELECT EXISTS (SELECT convert_to({key}, 'UTF8') FROM {table}
                 EXCEPT SELECT key FROM consortium.backlog WHERE owner = $1 AND name = $2)"
         );
-        Ok(client
-            .row(&ask, &[&self.old.owner, &self.old.table])
-            .await?
-            .get(0))
+        client
+            .value(&ask, &[&self.old.owner, &self.old.table])
+            .await
     }
 
     /// Alters the copy, after deleting its rows if `empties` is true, which it must be if the
@@ -299,9 +298,8 @@ impl<'a> Migration<'a> {
             return self.alter(vec![format!("DROP {}", quoted(SERIAL))]).await;
         }
 
-        let keys = client.rows(PRIMARY_KEY, &[&table]).await?;
-        let drop_constraint =
-            |row: &tokio_postgres::Row| format!("DROP CONSTRAINT {}", quoted(row.get(0)));
+        let keys: Vec<String> = client.column(PRIMARY_KEY, &[&table]).await?;
+        let drop_constraint = |name: &String| format!("DROP CONSTRAINT {}", quoted(name));
         self.alter(keys.iter().map(drop_constraint).collect())
             .await?;
 

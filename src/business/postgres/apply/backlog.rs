@@ -38,8 +38,7 @@ pub(super) async fn tables(client: &Client, owner: &str) -> Result<Vec<String>, 
     let select = format!(
         "SELECT DISTINCT name FROM consortium.backlog WHERE owner = $1 LIMIT {TABLES_EVER_MAX} + 1"
     );
-    let rows = client.rows(&select, &[&owner]).await?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    client.column(&select, &[&owner]).await
 }
 
 /// Deletes the backlogs of all tables of `owner`.

@@ -75,11 +75,9 @@ impl Buffer<'_> {
         );
         let count = i64::from(head.pieces);
 
-        let rows = self
-            .client
-            .rows(&take, &[&self.owner, &head.id, &count])
-            .await?;
-        Ok(rows.iter().map(|row| row.get(0)).collect())
+        self.client
+            .column(&take, &[&self.owner, &head.id, &count])
+            .await
     }
 
     pub(super) async fn clear(&self) -> Result<u64, Error> {

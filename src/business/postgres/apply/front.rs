@@ -90,8 +90,7 @@ impl Front<'_> {
     pub(super) async fn lock(self) -> Result<(), Error> {
         let view = self.view();
         let ask = "SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind = 'v'";
-        let found = self.client.run(ask, &[&view]).await;
-        if found? > 0 {
+        if self.client.finds(ask, &[&view]).await? {
             self.client.batch_execute(&format!("LOCK {view}")).await?;
         }
         Ok(())

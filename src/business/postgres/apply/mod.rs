@@ -181,7 +181,7 @@ async fn keep_up(
         let mut events = events.only(all);
 
         let Err(error) = follow(&mut events, writer).await?;
-        if !matches!(&error, AskError::Problem(problem) if problem.code == ProblemCode::Pruned) {
+        if !error.has_code(ProblemCode::Pruned) {
             return Err(error.into());
         }
 

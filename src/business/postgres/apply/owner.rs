@@ -102,7 +102,7 @@ impl<'a> Owner<'a> {
 
         if let Some(fault) = self.source.fault.take() {
             let ask = "SELECT current_setting('server_version_num')::int4 / 10000";
-            let ours: i32 = self.client.row(ask, &[]).await?.get(0);
+            let ours: i32 = self.client.value(ask, &[]).await?;
             let owners = self.source.newest().position.postgres;
             self.source.fault = Some(fault.with_versions(owners, ours.unsigned_abs()));
             self.source.is_deferred = true;
@@ -362,7 +362,7 @@ impl<'a> Owner<'a> {
                 "wait for that member's next transaction, or add --again",
             )
         };
-        let of_ledger = |(Halt::Passing(why) | Halt::Stop(why, _))| unavailable(&why);
+        let of_ledger = |halt: Halt| unavailable(&halt.into_text());
 
         let newest = self.source.newest();
         let state = State::At(newest.height);
@@ -553,7 +553,7 @@ impl<'a> Owner<'a> {
                     self.plan.ledger.get(position, state).await?;
                     self.fetch(&head, fetched).await
                 };
-                whole.await.map_err(Trouble::Halt)?
+                whole.await?
             }
             Err(why) => rows::invalid(why),
         })

@@ -45,7 +45,7 @@ impl Preparation {
 
     pub(super) async fn finish(self) -> Result<Prepared, Trouble> {
         let failed = |error| Halt::passing(format!("preparing buffered rows failed: {error}"));
-        self.0.await.map_err(failed).map_err(Trouble::Halt)?
+        self.0.await.map_err(failed)?
     }
 }
 

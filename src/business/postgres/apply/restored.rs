@@ -69,7 +69,7 @@ pub(super) async fn require_access(client: &Client) -> Result<(), Halt> {
 pub(super) async fn require_position(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT FROM consortium.sources
         WHERE NOT EXISTS (SELECT FROM consortium.position) LIMIT 1";
-    if client.run(ask, &[]).await? > 0 {
+    if client.finds(ask, &[]).await? {
         return Err(incomplete("position"));
     }
     Ok(())

@@ -170,7 +170,7 @@ impl TableCopy<'_> {
             let sink = self.client.copy_in(&copy).await;
             // The session is unusable after this error (see `can_start_copy`), so reconnect.
             let failed = |error| Halt::passing(format!("COPY could not start: {error}"));
-            let mut sink = pin!(sink.map_err(failed).map_err(Trouble::Halt)?);
+            let mut sink = pin!(sink.map_err(failed)?);
             sink.send(Bytes::from(text)).await?;
             sink.finish().await?
         } else if !inserted.rows.is_empty() {
@@ -205,7 +205,7 @@ impl TableCopy<'_> {
         let ask = "SELECT NOT (relrowsecurity OR relhasrules) FROM pg_class \
                    WHERE oid = $1::regclass";
         let table = self.storage();
-        Ok(self.client.row(ask, &[&table]).await?.get(0))
+        Ok(self.client.value(ask, &[&table]).await?)
     }
 
     /// Runs an update or a deletion, which must find a row for each of its parameters.

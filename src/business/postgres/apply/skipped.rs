@@ -45,7 +45,7 @@ pub(super) async fn require_none(
     let triggers = triggers_of(table);
     let ask =
         format!("SELECT FROM {table} WHERE ({triggers}) IS NOT NULL AND ({condition}) LIMIT 1");
-    if client.run(&ask, values).await? > 0 {
+    if client.finds(&ask, values).await? {
         blame_triggers(client, table).await?;
     }
     Ok(())

@@ -251,8 +251,7 @@ async fn save_table(
 pub(super) async fn has_table(client: &Client, name: &str) -> Result<bool, Halt> {
     let ask = "SELECT EXISTS (SELECT FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace \
         WHERE nspname = 'consortium' AND relname = $1)";
-    let found = client.row(ask, &[&name]).await?;
-    Ok(found.get(0))
+    Ok(client.value(ask, &[&name]).await?)
 }
 
 /// Returns whether `apply` has created its tables in this database.
@@ -334,6 +333,5 @@ pub(super) async fn save_position(
         &restored_us,
         &confirmed_s,
     ];
-    let saved = client.row(&save, values).await?;
-    Ok(Version(saved.get(0)))
+    Ok(Version(client.value(&save, values).await?))
 }

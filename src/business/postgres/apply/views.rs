@@ -116,7 +116,7 @@ pub(super) async fn set_privileges(
     view: &str,
     statements: &str,
 ) -> Result<(), tokio_postgres::Error> {
-    let revoke: String = client.row(REVOKE, &[&view]).await?.get(0);
+    let revoke: String = client.value(REVOKE, &[&view]).await?;
     client
         .batch_execute(&format!("{revoke}; {statements}"))
         .await

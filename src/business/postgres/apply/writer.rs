@@ -664,7 +664,7 @@ fn note_ended<'a>(
 /// In another encoding, some characters cannot be stored, or lengths are counted in bytes.
 async fn require_utf8(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT current_setting('server_encoding')";
-    let encoding: String = client.row(ask, &[]).await?.get(0);
+    let encoding: String = client.value(ask, &[]).await?;
     if encoding == "UTF8" {
         return Ok(());
     }

@@ -23,12 +23,12 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
-use tokio_postgres::types::Type;
 use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage};
 
 pub use self::address::Address;
 pub(super) use self::stream::ServerStream;
 use super::halt::Halt;
+use crate::statements::Statements;
 
 /// The statements that start every session. The keepalives let the server notice a client that has
 /// disappeared, and release its locks. A trigger of the application may read a copy that is not
@@ -264,8 +264,7 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
 /// error if another session holds it.
 pub(super) async fn alone(client: &Client, what: &str) -> Result<(), Halt> {
     let take = "SELECT pg_try_advisory_lock(hashtextextended('consortium ' || $1, 0))";
-    let taken = client.query_typed_one(take, &[(&what, Type::TEXT)]).await?;
-    if taken.get::<_, bool>(0) {
+    if client.value(take, &[&what]).await? {
         return Ok(());
     }
 

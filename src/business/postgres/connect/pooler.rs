@@ -60,13 +60,12 @@ pub(super) async fn check(address: &Address, client: &Client, process: i32) -> R
         }
         Ok(())
     });
-    sampled
-        .await
-        .map_err(|(Halt::Passing(why) | Halt::Stop(why, _))| {
-            Halt::passing(format!(
-                "cannot open a second session to find out the connection pooler's mode: {why}"
-            ))
-        })?;
+    sampled.await.map_err(|halt: Halt| {
+        let why = halt.into_text();
+        Halt::passing(format!(
+            "cannot open a second session to find out the connection pooler's mode: {why}"
+        ))
+    })?;
 
     if is_shared(&ours, &others) {
         return Err(Halt::stop(

@@ -4,7 +4,9 @@
 //! a small pool does not have. Another open session with the same server answers both questions.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+
+use consortium_client::unstable::lock;
 
 use super::{Address, Connection};
 
@@ -20,7 +22,7 @@ struct Sibling {
 impl Siblings {
     /// Adds a connection with the single host of `address`, once its pooler has been checked.
     pub(super) fn add(&self, address: &Address, connection: &Arc<Connection>) {
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         all.retain(|sibling| sibling.connection.strong_count() > 0);
         all.push(Sibling {
             server: server_of(address),
@@ -40,16 +42,12 @@ impl Siblings {
 
     fn connections(&self, address: &Address) -> Vec<Arc<Connection>> {
         let server = server_of(address);
-        self.lock()
+        lock(&self.0)
             .iter()
             .filter(|sibling| sibling.server == server)
             .filter_map(|sibling| sibling.connection.upgrade())
             .filter(|connection| !connection.client.is_closed())
             .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Sibling>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

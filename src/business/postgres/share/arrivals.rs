@@ -14,6 +14,7 @@ use super::selection::Selection;
 use super::source::SourceSession;
 use super::table::{Flaw, Table};
 use super::{Plan, leftovers, widening};
+use crate::statements::Statements;
 
 #[derive(Default)]
 pub(super) struct Arrivals {
@@ -25,7 +26,7 @@ pub(super) struct Arrivals {
 
 pub(super) async fn newest_oid(source: &SourceSession) -> Result<u32, Halt> {
     let ask = "SELECT max(oid) FROM pg_class";
-    Ok(source.client.query_typed_one(ask, &[]).await?.get(0))
+    Ok(source.client.value(ask, &[]).await?)
 }
 
 impl Arrivals {

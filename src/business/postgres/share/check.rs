@@ -19,7 +19,6 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::super::compare::State;
@@ -38,6 +37,7 @@ use super::start::entries;
 use super::table::Table;
 use super::tally::{Tally, Verdict};
 use super::{Choice, Plan};
+use crate::statements::Statements;
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -392,12 +392,11 @@ impl Checker<'_> {
 
     /// Returns whether `share` is running, and tells it that a check is waiting for its position.
     async fn is_sharing(&self) -> Result<bool, Halt> {
-        let named = [(&self.source.slot as _, Type::TEXT)];
         let ask = format!(
             "SELECT pg_try_advisory_lock_shared({LOCK}), \
              NOT pg_try_advisory_xact_lock_shared(hashtextextended('consortium share ' || $1, 0))"
         );
-        let row = self.source.client.query_typed_one(&ask, &named).await?;
+        let row = self.source.client.row(&ask, &[&self.source.slot]).await?;
         Ok(row.get(1))
     }
 

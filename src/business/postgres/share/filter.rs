@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 use postgres_protocol::escape::escape_literal;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::super::connect::quoted;
@@ -27,6 +26,7 @@ use super::meaning::Meaning;
 use super::migrate;
 use super::source::SourceSession;
 use super::table::published;
+use crate::statements::Statements;
 
 /// The settings that can change what a condition means, with the values that our sessions have.
 pub(super) const SETTINGS: [(&str, &str); 7] = [
@@ -202,18 +202,18 @@ impl Filter {
 
         // These requests cannot contain a second statement.
         let check = format!("ALTER TABLE {table} ADD CHECK ({text})");
-        client.execute_typed(&check, &[]).await?;
+        client.run(&check, &[]).await?;
         for condition in conditions {
             // Unlike a constraint, an index insists on immutable functions. It also needs no
             // parentheses, so it rejects a condition such as `a) OR (b`.
             let index = format!("CREATE INDEX ON {table} ((true)) WHERE {condition}");
-            client.execute_typed(&index, &[]).await?;
+            client.run(&index, &[]).await?;
         }
 
         client.batch_execute(&setting(SETTINGS)).await?;
         let ask = "SELECT pg_get_expr(conbin, conrelid), coalesce(conkey, '{}'), oid \
             FROM pg_constraint WHERE conrelid = $1::regclass";
-        let row = client.query_typed_one(ask, &[(&table, Type::TEXT)]).await?;
+        let row = client.row(ask, &[&table]).await?;
 
         let input = |place: i16| self.inputs.get(usize::try_from(place - 1).ok()?).cloned();
         let inputs: Option<_> = row.get::<_, Vec<i16>>(1).into_iter().map(input).collect();
@@ -388,7 +388,7 @@ impl Filter {
             self.settings()
         );
         client.batch_execute(&begin).await?;
-        let plan = client.query_typed(&explain, &[]).await;
+        let plan = client.rows(&explain, &[]).await;
         client.batch_execute("ROLLBACK").await?;
 
         let is_empty =
@@ -423,14 +423,11 @@ async fn role_defaults(
     condition: &str,
 ) -> Result<BTreeMap<String, String>, Halt> {
     let ask = "SELECT lower(name), reset_val FROM pg_settings WHERE reset_val IS NOT NULL";
-    let rows = source.client.query_typed(ask, &[]).await?;
+    let rows = source.client.rows(ask, &[]).await?;
     let mut defaults: BTreeMap<String, String> =
         rows.iter().map(|row| (row.get(0), row.get(1))).collect();
 
-    let role = source
-        .client
-        .query_typed_one("SELECT current_user::text", &[])
-        .await?;
+    let role = source.client.row("SELECT current_user::text", &[]).await?;
     if let Some(path) = defaults.get_mut("search_path") {
         *path = with_role(path, role.get(0));
     }
@@ -516,7 +513,7 @@ pub(super) async fn column_types(
         };
         (row.get(0), kind)
     };
-    let rows = client.query_typed(ask, &[(&oid, Type::OID)]).await?;
+    let rows = client.rows(ask, &[&oid]).await?;
     Ok(rows.iter().map(read).collect())
 }
 

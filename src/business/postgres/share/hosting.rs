@@ -7,6 +7,7 @@
 use tokio_postgres::Client;
 
 use super::super::Halt;
+use crate::statements::Statements;
 
 /// A setting that only one service has, the name of that service, and how to enable logical
 /// replication there.
@@ -51,8 +52,7 @@ impl Hosting {
     pub(super) async fn of(client: &Client) -> Self {
         let holds = async |condition: &str| {
             let ask = format!("SELECT WHERE {condition}");
-            let rows = client.execute_typed(&ask, &[]).await;
-            rows.is_ok_and(|count| count > 0)
+            client.finds(&ask, &[]).await.unwrap_or(false)
         };
 
         // Patroni keeps a session open, and every role can see its name.
@@ -124,7 +124,7 @@ impl Hosting {
 pub(super) async fn check_wal_level(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT current_setting('wal_level') = 'logical', \
         current_setting('max_slot_wal_keep_size', true) IS NOT DISTINCT FROM '-1'";
-    let row = client.query_typed_one(ask, &[]).await?;
+    let row = client.row(ask, &[]).await?;
     if row.get(0) {
         return Ok(());
     }

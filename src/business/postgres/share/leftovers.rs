@@ -10,6 +10,7 @@ use consortium_tables::{audience_of, split_owner};
 use super::super::Halt;
 use super::super::compare::{LedgerReader, State};
 use super::source::SourceSession;
+use crate::statements::Statements;
 
 /// Selects the names that no running `share` has locked, and whether each has a slot.
 const UNUSED: &str = "SELECT name, bool_or(is_slot) FROM ( \
@@ -54,7 +55,7 @@ pub(super) async fn notes(
     let owners: BTreeMap<String, &str> =
         owners.map(|owner| (source.slot_of(owner), owner)).collect();
 
-    let rows = source.client.query_typed(UNUSED, &[]).await?;
+    let rows = source.client.rows(UNUSED, &[]).await?;
     let notes = rows.iter().filter_map(|row| {
         let name: &str = row.get(0);
         let user = match owners.get(name) {

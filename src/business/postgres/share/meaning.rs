@@ -12,11 +12,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::entry::short_hash;
 use super::source::SourceSession;
+use crate::statements::Statements;
 
 /// The number of changes that a message names.
 const NAMED_MAX: usize = 3;
@@ -52,7 +52,7 @@ impl Meaning {
         let mut types: Vec<u32> = Vec::new();
         let mut only_tests_equality = true;
         let ask = include_str!("inputs.sql");
-        for input in client.query_typed(ask, &[(&constraint, Type::OID)]).await? {
+        for input in client.rows(ask, &[&constraint]).await? {
             let name: &str = input.get("name");
             for (aspect, column) in [("type", "family"), ("collation", "collation")] {
                 let what = format!("the {aspect} of the column {name}");
@@ -65,13 +65,8 @@ impl Meaning {
             types.push(kind);
         }
 
-        let parameters = [
-            (&"" as _, Type::TEXT),
-            (&types as _, Type::OID_ARRAY),
-            (&constraint as _, Type::OID),
-        ];
         let ask = include_str!("dependencies.sql");
-        let objects = client.query_typed(ask, &parameters).await?;
+        let objects = client.rows(ask, &[&"", &types, &constraint]).await?;
 
         // No built-in function that is immutable reads the name of a label, so a condition
         // that only tests enums for equality depends only on the labels among its constants.

@@ -19,7 +19,7 @@ use consortium_tables::{Place, Row};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::{PgLsn, Type};
+use tokio_postgres::types::PgLsn;
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
 
 use super::super::Halt;
@@ -31,6 +31,7 @@ use super::obstacles::Obstacle;
 use super::rows::{Digest, Shape, digest};
 use super::source::SourceSession;
 use super::table::Table;
+use crate::statements::Statements;
 
 /// The number of tables that are read at the same time, which bounds the memory of their tallies.
 const TABLES_AT_ONCE: usize = 4;
@@ -275,12 +276,8 @@ impl Scanner {
         let oids: Vec<u32> = parts.iter().map(|part| part.oid).collect();
         let mut writers: Option<Vec<String>> = None;
         for attempt in 0.. {
-            let parameters = [
-                (&oids as _, Type::OID_ARRAY),
-                (&writers as _, Type::TEXT_ARRAY),
-            ];
-            let rows = self.common.source.client.query_typed(ask, &parameters);
-            let rows = rows.await?;
+            let client = &self.common.source.client;
+            let rows = client.rows(ask, &[&oids, &writers]).await?;
             let Some(first) = rows.first() else {
                 break;
             };

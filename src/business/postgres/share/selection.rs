@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 
 use consortium_tables::TABLES_EVER_MAX;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::Choice;
@@ -26,6 +25,7 @@ use super::naming::can_name;
 use super::restriction::{Arguments, Binding, Bindings, flaw};
 use super::source::{COMPARE_AGAIN, SourceSession};
 use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
+use crate::statements::{Statements, Values};
 
 /// How often the tables are looked up if a migration renames one of them in the meantime.
 const LOOKUPS_MAX: usize = 10;
@@ -167,15 +167,10 @@ impl Selection {
             self.inserts = Publication::read(source, &source.inserts_publication()).await?;
         }
 
-        let parameters = [
-            (&listed as _, Type::OID_ARRAY),
-            (&schemas as _, Type::TEXT_ARRAY),
-            (&has_all as _, Type::BOOL),
-            (&is_via_root as _, Type::BOOL),
-        ];
         let client = &source.client;
         let select = include_str!("selection.sql");
-        let rows = client.query_typed(select, &parameters).await?;
+        let values: Values<'_> = &[&listed, &schemas, &has_all, &is_via_root];
+        let rows = client.rows(select, values).await?;
         let oids: Vec<u32> = rows.iter().map(|row| row.get(0)).collect();
         let definitions = source.catalog.definitions(client, &oids).await?;
 
@@ -457,13 +452,9 @@ impl Selection {
             ARRAY(SELECT pg_catalog.unnest($2) \
                 EXCEPT SELECT nspname::pg_catalog.text FROM pg_catalog.pg_namespace ORDER BY 1), \
             pg_catalog.current_schemas(true)::pg_catalog.text[]";
-        let parameters = [
-            (&names as _, Type::TEXT_ARRAY),
-            (&schemas as _, Type::TEXT_ARRAY),
-        ];
 
         source.client.batch_execute(begin).await?;
-        let row = source.client.query_typed_one(ask, &parameters).await;
+        let row = source.client.row(ask, &[&names, &schemas]).await;
         source.client.batch_execute("COMMIT").await?;
 
         let row = row?;
@@ -623,7 +614,7 @@ impl Publication {
                 coalesce(obj_description(oid, 'pg_publication'), '') \
             FROM pg_publication p WHERE pubname = $1";
         let client = &source.client;
-        let Some(row) = client.query_typed_opt(ask, &[(&name, Type::TEXT)]).await? else {
+        let Some(row) = client.optional_row(ask, &[&name]).await? else {
             return Ok(None);
         };
 
@@ -644,7 +635,7 @@ impl Publication {
             details = "prqual IS NOT NULL, prattrs::int2[]";
             let ask = "SELECT e.oid, nspname::text FROM pg_publication_namespace e \
                 JOIN pg_namespace n ON n.oid = pnnspid WHERE pnpubid = $1";
-            for row in client.query_typed(ask, &[(&oid, Type::OID)]).await? {
+            for row in client.rows(ask, &[&oid]).await? {
                 publication.schemas.insert(row.get(0), row.get(1));
             }
         }
@@ -654,7 +645,7 @@ impl Publication {
              FROM pg_publication_rel e JOIN pg_class c ON c.oid = prrelid \
              JOIN pg_namespace n ON n.oid = relnamespace WHERE prpubid = $1"
         );
-        for row in client.query_typed(&ask, &[(&oid, Type::OID)]).await? {
+        for row in client.rows(&ask, &[&oid]).await? {
             let entry = Entry {
                 oid: row.get(1),
                 target: row.get(2),

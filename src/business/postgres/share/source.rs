@@ -12,7 +12,7 @@ use std::time::Duration;
 use consortium_crypto::Digest;
 use postgres_protocol::escape::escape_literal;
 use tokio::time::sleep;
-use tokio_postgres::types::{PgLsn, Type};
+use tokio_postgres::types::PgLsn;
 
 use super::super::connect::{Access, Session, alone, application, in_time, session};
 use super::super::replication::Replication;
@@ -23,6 +23,7 @@ use super::hosting::{Hosting, check_wal_level};
 use super::recovery::{Descent, Slot, branches};
 use super::restriction::Bindings;
 use super::{Choice, Plan};
+use crate::statements::Statements;
 
 /// The lock timeout is far below the default `deadlock_timeout` of one second, so we give up before
 /// the server would cancel one of the owner's transactions. Generic plans save planning the catalog
@@ -71,7 +72,7 @@ impl SourceSession {
                 current_setting('synchronous_commit') NOT IN ('off', 'local') \
                     AND pg_has_role('pg_read_all_stats', 'USAGE') \
             FROM pg_control_system(), pg_database WHERE datname = current_database()";
-        let row = client.query_typed_one(who, &[]).await;
+        let row = client.row(who, &[]).await;
         if row.is_err() {
             // Aurora refuses the WAL functions until logical replication is enabled.
             check_wal_level(&client).await?;
@@ -141,11 +142,13 @@ impl SourceSession {
     /// Returns how this database relates to the one that had `identity`.
     pub(super) async fn descent(&self, identity: &str) -> Result<Descent, Halt> {
         if identity == self.identity {
-            let end = self
+            let end: PgLsn = self
                 .client
-                .query_typed_one("SELECT pg_current_wal_lsn()", &[]);
-            let end_lsn = end.await?.get::<_, PgLsn>(0).into();
-            return Ok(Descent::Same { end_lsn });
+                .value("SELECT pg_current_wal_lsn()", &[])
+                .await?;
+            return Ok(Descent::Same {
+                end_lsn: end.into(),
+            });
         }
 
         // A server need not have a history file, so it is read only if it can contain the answer.
@@ -198,7 +201,7 @@ impl SourceSession {
             current_setting('track_counts')::bool, \
             current_setting('synchronous_standby_names') <> '' \
                 AND NOT pg_has_role('pg_read_all_stats', 'USAGE')";
-        let row = self.client.query_typed_one(ask, &[]).await?;
+        let row = self.client.row(ask, &[]).await?;
         let hosting = Hosting::of(&self.client).await;
 
         let mut warnings = Vec::from_iter(hosting.threat_to(&self.slot));
@@ -235,11 +238,11 @@ impl SourceSession {
             WHERE slot_name = $1 AND plugin = 'pgoutput' AND wal_status <> 'lost' \
                 AND NOT temporary AND newer ->> 'invalidation_reason' IS NULL \
                 AND $2 <@ ARRAY(SELECT pubname::text FROM pg_publication)";
-        let parameters = [
-            (&self.slot as _, Type::TEXT),
-            (&publications as _, Type::TEXT_ARRAY),
-        ];
-        Ok(match self.client.query_typed_opt(ask, &parameters).await? {
+        let found = self
+            .client
+            .optional_row(ask, &[&self.slot, &publications])
+            .await?;
+        Ok(match found {
             None => Slot::Unusable,
             Some(row) if row.get(0) => Slot::Synchronized,
             Some(_) => Slot::Local,
@@ -255,8 +258,7 @@ impl SourceSession {
 
     /// Runs `query` with the slot's name as its parameter, and returns whether it has a row.
     pub(super) async fn selects_for_slot(&self, query: &str) -> Result<bool, Halt> {
-        let named = [(&self.slot as _, Type::TEXT)];
-        Ok(self.client.execute_typed(query, &named).await? > 0)
+        Ok(self.client.finds(query, &[&self.slot]).await?)
     }
 
     pub(super) async fn is_slot_active(&self) -> Result<bool, Halt> {
@@ -267,26 +269,23 @@ impl SourceSession {
     /// Returns the WAL position below which the slot delivers no transaction.
     pub(super) async fn confirmed_lsn(&self) -> Result<u64, Halt> {
         let ask = "SELECT max(confirmed_flush_lsn) FROM pg_replication_slots WHERE slot_name = $1";
-        let named = [(&self.slot as _, Type::TEXT)];
-        let lsn: Option<PgLsn> = self.client.query_typed_one(ask, &named).await?.get(0);
+        let lsn: Option<PgLsn> = self.client.value(ask, &[&self.slot]).await?;
         Ok(lsn.map_or(0, u64::from))
     }
 
     /// Lets the server discard the WAL below `lsn`. The slot must not be in use.
     pub(super) async fn advance_slot(&self, lsn: u64) -> Result<(), Halt> {
         let advance = "SELECT FROM pg_replication_slot_advance($1::name, $2)";
-        let parameters = [
-            (&self.slot as _, Type::TEXT),
-            (&PgLsn::from(lsn) as _, Type::PG_LSN),
-        ];
-        self.client.execute_typed(advance, &parameters).await?;
+        self.client
+            .run(advance, &[&self.slot, &PgLsn::from(lsn)])
+            .await?;
         Ok(())
     }
 
     /// Returns whether `synchronous_standby_names` matches our replication connection.
     pub(super) async fn is_listed_as_standby(&self, address: &Address) -> Result<bool, Halt> {
         let ask = "SELECT current_setting('synchronous_standby_names')";
-        let row = self.client.query_typed_one(ask, &[]).await?;
+        let row = self.client.row(ask, &[]).await?;
         Ok(lists(row.get(0), application(address)))
     }
 
@@ -298,14 +297,14 @@ impl SourceSession {
         let ask = "SELECT CASE WHEN pg_current_wal_flush_lsn() >= lsn THEN lsn \
                 ELSE pg_logical_emit_message(true, 'consortium', '') END \
             FROM pg_current_wal_insert_lsn() lsn";
-        let lsn: PgLsn = self.client.query_typed_one(ask, &[]).await?.get(0);
+        let lsn: PgLsn = self.client.value(ask, &[]).await?;
         Ok(lsn.into())
     }
 
     /// Returns a transaction ID above those of all transactions that have finished.
     pub(super) async fn next_xid(&self) -> Result<u32, Halt> {
         let ask = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8";
-        let xid: i64 = self.client.query_typed_one(ask, &[]).await?.get(0);
+        let xid: i64 = self.client.value(ask, &[]).await?;
         // The stream and the rows have only the lower 32 bits.
         Ok(xid as u32)
     }
@@ -350,8 +349,7 @@ impl SourceSession {
         let ask = "SELECT coalesce(obj_description(oid, 'pg_publication'), '') \
             FROM pg_publication WHERE pubname = $1";
         let name = self.slot_of(owner);
-        let named = [(&name as _, Type::TEXT)];
-        let row = self.client.query_typed_opt(ask, &named).await?;
+        let row = self.client.optional_row(ask, &[&name]).await?;
         let stored = row.and_then(|row| serde_json::from_str(row.get(0)).ok());
         Ok(stored.unwrap_or_default())
     }
@@ -378,11 +376,7 @@ impl SourceSession {
 
     async fn has_publication(&self, name: &str) -> Result<bool, Halt> {
         let ask = "SELECT FROM pg_publication WHERE pubname = $1";
-        Ok(self
-            .client
-            .execute_typed(ask, &[(&name, Type::TEXT)])
-            .await?
-            > 0)
+        Ok(self.client.finds(ask, &[&name]).await?)
     }
 
     /// Terminates any PostgreSQL backend that is still reading the replication slot. Such a backend

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::super::Halt;
 use super::source::SourceSession;
+use crate::statements::Statements;
 
 /// Selects the physical slots whose standbys need older catalog rows than any logical slot here.
 const BEHIND: &str = "SELECT slot_name::text, catalog_xmin::text FROM pg_replication_slots \
@@ -40,7 +41,7 @@ impl Standbys {
             return Ok(None);
         }
 
-        let rows = source.client.query_typed(BEHIND, &[]).await?;
+        let rows = source.client.rows(BEHIND, &[]).await?;
         let behind = rows.iter().map(|row| (row.get(0), row.get(1)));
         let stuck = self.update(behind, Instant::now());
         Ok(stuck.map(|standby| {

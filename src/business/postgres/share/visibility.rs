@@ -11,12 +11,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tokio_postgres::types::{PgLsn, Type};
+use tokio_postgres::types::PgLsn;
 
 use super::super::connect::application;
 use super::super::lag::LOOK_EVERY;
 use super::super::{Halt, Report};
 use super::source::SourceSession;
+use crate::statements::Statements;
 
 pub(super) const WAITING: &str = "a commit in the database is waiting for a synchronous standby";
 /// The longest pause between two checks of whether a commit is complete.
@@ -36,7 +37,7 @@ impl Snapshot {
         let ask = "SELECT pg_snapshot_xmax(s)::text::int8, \
             ARRAY(SELECT pg_snapshot_xip(s)::text::int8), \
             current_setting('synchronous_standby_names') FROM pg_current_snapshot() s";
-        let row = source.client.query_typed_one(ask, &[]).await?;
+        let row = source.client.row(ask, &[]).await?;
 
         let running = row.get::<_, Vec<i64>>(1).into_iter();
         Ok(Self {
@@ -70,10 +71,7 @@ async fn replicated_lsn(source: &SourceSession, setting: &str) -> Result<u64, Ha
     let ask = "SELECT flush_lsn FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum') \
         AND application_name <> $1 AND flush_lsn IS NOT NULL ORDER BY 1 DESC";
     let ours = application(&source.client.address);
-    let rows = source
-        .client
-        .query_typed(ask, &[(&ours, Type::TEXT)])
-        .await?;
+    let rows = source.client.rows(ask, &[&ours]).await?;
     Ok(rows
         .get(needed - 1)
         .map_or(0, |row| row.get::<_, PgLsn>(0).into()))

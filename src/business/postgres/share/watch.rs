@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use consortium_health::{Reading, Task};
 use tokio::time::{Instant, timeout};
-use tokio_postgres::types::{PgLsn, Type};
+use tokio_postgres::types::PgLsn;
 
 use super::super::Halt;
 use super::super::lag::{LOOK_EVERY, Lag};
@@ -18,6 +18,7 @@ use super::selection::{Earlier, Selection};
 use super::source::{COMPARE_AGAIN, SourceSession};
 use super::standbys::Standbys;
 use super::{Exchange, Plan, arrivals};
+use crate::statements::Statements;
 
 /// Selects the end of the WAL, the slot's confirmed position and the number of bytes that it
 /// retains. The last value is how much more WAL the server would retain.
@@ -48,8 +49,7 @@ pub(super) async fn watch(
     let allowlist = &exchange.allowlist;
 
     loop {
-        let names = [(&source.slot as _, Type::TEXT)];
-        let slot = source.client.query_typed_opt(SLOT, &names).await?;
+        let slot = source.client.optional_row(SLOT, &[&source.slot]).await?;
         let kept = slot.as_ref().map_or(0, |slot| slot.get::<_, i64>(2));
         let kept: u64 = kept.try_into().unwrap_or(0);
         let spare = slot.as_ref().and_then(|slot| slot.get::<_, Option<i64>>(3));

@@ -110,7 +110,7 @@ impl Table<'_> {
         // The order makes the server use the index of these rows, whatever its statistics say.
         let table = self.qualified();
         let ask = format!("SELECT FROM {table} WHERE problem IS NOT NULL ORDER BY height LIMIT 1");
-        Ok(self.client.run(&ask, &[]).await? > 0)
+        Ok(self.client.finds(&ask, &[]).await?)
     }
 
     /// Returns the expressions that replace columns in the front.

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::ProblemCode;
-use consortium_client::AskError;
 use consortium_client::confidential::Fetched;
 use consortium_client::entries::Breach;
 use consortium_crypto::PublicKey;
@@ -49,7 +48,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals, client: &Client) -> 
         let wanted = client.rows(due, &[]).await?;
         if wanted.is_empty() {
             plan.report.record(Task::Fetch, Reading::Drained);
-            let seconds: Option<f64> = client.row(wait, &[]).await?.get(0);
+            let seconds: Option<f64> = client.value(wait, &[]).await?;
             let wait =
                 seconds.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default());
             let _woken = timeout(wait.unwrap_or(IDLE).min(IDLE), signals.fetcher.notified()).await;
@@ -132,9 +131,7 @@ async fn fetch(
         }
         Ok(Fetched::Forgotten) => Some(FORGOTTEN),
         Ok(Fetched::Absent) if is_late => Some(GONE),
-        Err(AskError::Problem(problem)) if problem.code == ProblemCode::Closed && is_late => {
-            Some(GONE)
-        }
+        Err(error) if error.has_code(ProblemCode::Closed) && is_late => Some(GONE),
         Ok(_) | Err(_) => return Ok(false),
     };
 

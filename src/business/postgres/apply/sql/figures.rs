@@ -356,8 +356,7 @@ async fn define_view(
 
     let ask = "SELECT ARRAY(SELECT attname::text FROM pg_attribute
         WHERE attrelid = to_regclass($1) AND attnum > 0 ORDER BY attnum)";
-    let present = client.row(ask, &[&view]).await?;
-    let mut columns: Vec<String> = present.get(0);
+    let mut columns: Vec<String> = client.value(ask, &[&view]).await?;
     let is_leading = |name: &String| leading.split(", ").any(|own| own == name);
     let is_new = !columns.iter().any(is_leading);
     columns.retain(|name| !is_leading(name));

@@ -157,7 +157,7 @@ pub(super) async fn closing_of(
     query: &Query,
     error: &AskError,
 ) -> Option<Closing> {
-    if !matches!(error, AskError::Problem(problem) if problem.code == ProblemCode::Closed) {
+    if !error.has_code(ProblemCode::Closed) {
         return None;
     }
     dropped(ledger, query).await

@@ -38,7 +38,7 @@ pub(super) async fn adopt(
         WHERE NOT starts_with(key, $1) AND NOT starts_with(key, '\\x' || encode(p.bytes, 'hex'))
             AND position(p.bytes IN stored_key) IS DISTINCT FROM 1 LIMIT 1"
     );
-    if client.run(&ask, &[&prefix]).await? > 0 {
+    if client.finds(&ask, &[&prefix]).await? {
         return Ok(None);
     }
 

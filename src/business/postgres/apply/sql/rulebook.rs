@@ -378,7 +378,7 @@ async fn free_name(client: &Client, saved: &Saved, wanted: &str) -> Result<Strin
         let table = rows_table(&name);
         if !state::RESERVED.contains(&&name[..])
             && !saved.tables.contains_key(&name)
-            && client.run(ask, &[&name, &table]).await? == 0
+            && !client.finds(ask, &[&name, &table]).await?
         {
             return Ok(name);
         }

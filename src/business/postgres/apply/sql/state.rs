@@ -266,7 +266,7 @@ pub(super) async fn incomplete_tables(client: &Client) -> Result<BTreeMap<String
 
 pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     let ask = "SELECT FROM pg_namespace WHERE nspname = 'ledger'";
-    if client.run(ask, &[]).await? > 0 {
+    if client.finds(ask, &[]).await? {
         return Err(Halt::stop(
             "this database already has a schema 'ledger', which the tables of spaces and the \
              outbox need",

@@ -122,7 +122,7 @@ impl<'a> Table<'a> {
 
     pub(super) async fn is_empty(self) -> Result<bool, Trouble> {
         let ask = format!("SELECT FROM {} LIMIT 1", self.qualified());
-        Ok(self.client.run(&ask, &[]).await? == 0)
+        Ok(!self.client.finds(&ask, &[]).await?)
     }
 
     /// Returns the quoted name of our index for `column`. The name of a space's table has no slash,

@@ -104,7 +104,7 @@ pub(super) async fn has_room(
         HAVING sum({ROW_BYTES} + octet_length(c.key) + 2 * coalesce(octet_length(c.raw), 0))
             + {needed_bytes} > {OPEN_BYTES_MAX}"
     );
-    Ok(client.run(&ask, &[&id, &proposer]).await? == 0)
+    Ok(!client.finds(&ask, &[&id, &proposer]).await?)
 }
 
 /// Runs a statement that reads [`TERMS`], and returns whether it has found or changed a row.

@@ -499,7 +499,7 @@ pub(super) async fn set_prefixes(
                 ORDER BY 1)
         RETURNING is_strict";
     let values: Values<'_> = &[&prefixes, &becomes_strict, &keeps_earlier, &dropped];
-    Ok(client.row(update, values).await?.get(0))
+    Ok(client.value(update, values).await?)
 }
 
 /// Returns entries that sign with the key of the outbox, and that have forgettable values.

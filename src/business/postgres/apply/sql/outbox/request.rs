@@ -84,6 +84,12 @@ pub(super) enum Unsent {
     Failed(Halt),
 }
 
+impl From<Halt> for Unsent {
+    fn from(halt: Halt) -> Self {
+        Self::Failed(halt)
+    }
+}
+
 impl From<ConfidentialError> for Unsent {
     fn from(error: ConfidentialError) -> Self {
         if has_remedy(&error) {
@@ -324,8 +330,7 @@ impl Request {
         entries: &Entries,
         floor: u64,
     ) -> Result<(Bytes, bool), Unsent> {
-        let page = agreements::look_up(ledger, self.arguments()?.agreement()?, floor).await;
-        let mut page = page.map_err(Unsent::Failed)?;
+        let mut page = agreements::look_up(ledger, self.arguments()?.agreement()?, floor).await?;
         let found = page.answer.agreements.pop();
         let agreement = found.ok_or_else(|| refused("agreement", "no agreement has this id"))?;
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use consortium_api::Encoding;
 use consortium_application::Application;
 use consortium_client::confidential::is_private;
-use consortium_client::entries::{self, Content, Entries};
+use consortium_client::entries::{self, Content, Entries, Entry};
 use consortium_records::{Condition, FieldError, FieldSet, KEYS_MAX, Records, Update};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -148,15 +148,7 @@ async fn set_fields(
     set: &FieldSet,
 ) -> Result<(Condition, Bytes), Unsent> {
     let unreadable = || refused("confidential", "apply cannot read the record");
-    let entry = match Box::pin(entries.read(key)).await {
-        Ok(entry) => entry,
-        Err(entries::Error::Read(error)) => {
-            problem_of_read(error).map_err(Unsent::Failed)?;
-            return Err(unreadable());
-        }
-        Err(entries::Error::Confidential(error)) => return Err(error.into()),
-        Err(error) => return Err(Unsent::Failed(error.into())),
-    };
+    let entry = read_record(entries, key).await?.ok_or_else(unreadable)?;
 
     let old = match entry.content {
         Content::Value(old) => old,
@@ -167,4 +159,17 @@ async fn set_fields(
 
     let by_version = entry.version.map(Condition::Version);
     Ok((by_version.unwrap_or(Condition::Value(old)), new))
+}
+
+/// Reads the record at `key`. Returns `None` if the members refuse to show it to us.
+pub(super) async fn read_record(entries: &Entries, key: &[u8]) -> Result<Option<Entry>, Unsent> {
+    match Box::pin(entries.read(key)).await {
+        Ok(entry) => Ok(Some(entry)),
+        Err(entries::Error::Read(error)) => {
+            problem_of_read(error)?;
+            Ok(None)
+        }
+        Err(entries::Error::Confidential(error)) => Err(error.into()),
+        Err(error) => Err(Unsent::Failed(error.into())),
+    }
 }

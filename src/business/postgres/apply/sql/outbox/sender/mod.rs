@@ -451,7 +451,7 @@ impl<'a> Sender<'a> {
                 AND executed IS NULL LIMIT 1";
         loop {
             sleep(RECHECK).await;
-            if self.client.run(ask, &[&names]).await? == 0 {
+            if !self.client.finds(ask, &[&names]).await? {
                 self.plan.report.record(Task::Send, Reading::Settled);
                 return Ok(());
             }

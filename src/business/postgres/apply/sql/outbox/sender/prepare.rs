@@ -3,16 +3,17 @@
 use bytes::Bytes;
 use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, PreparedWrite};
-use consortium_client::entries::{self, Content, Unreadable};
+use consortium_client::entries::{Content, Entry, Unreadable};
 use consortium_records::unstable::is_total_key;
 
 use super::Sender;
 use crate::Halt;
+use crate::apply::sql::json;
 use crate::apply::sql::outbox::holds;
 use crate::apply::sql::outbox::request::{
     Request, Status, Unsent, UnsentReason, empty_operation, refused, transaction_of,
 };
-use crate::apply::sql::{json, problem_of_read};
+use crate::apply::sql::outbox::terms::read_record;
 use crate::statements::Statements;
 
 /// What to do with a request now.
@@ -129,7 +130,7 @@ impl Sender<'_> {
         let reads_records = request.sets_confidential_fields();
         if is_waiting
             && (expected.is_some() || reads_records || request.is_forget())
-            && self.follows_write(request).await.map_err(Unsent::Failed)?
+            && self.follows_write(request).await?
         {
             return Ok(Prepared::AfterEarlier);
         }
@@ -160,10 +161,7 @@ impl Sender<'_> {
         let write = request.queued(plain, self.keyring, &self.entries);
         let depends = write.dependencies().await?;
         if depends.reads_records || depends.derives_fields {
-            if is_waiting
-                && (depends.derives_fields
-                    || self.follows_write(request).await.map_err(Unsent::Failed)?)
-            {
+            if is_waiting && (depends.derives_fields || self.follows_write(request).await?) {
                 return Ok(Prepared::AfterEarlier);
             }
             self.entries.include(Height(self.floor));
@@ -197,7 +195,7 @@ impl Sender<'_> {
             AND id IS NOT NULL AND number < $1 AND (key = $2) IS NOT FALSE
             AND code IS DISTINCT FROM 'waiting' LIMIT 1";
         let key = request.key();
-        Ok(self.client.run(ask, &[&request.number, &key]).await? > 0)
+        Ok(self.client.finds(ask, &[&request.number, &key]).await?)
     }
 
     /// Returns the text that the key of `request` has now if that is the same JSON value as
@@ -205,14 +203,8 @@ impl Sender<'_> {
     async fn stored_text_of(&self, request: &Request, expected: String) -> Result<String, Unsent> {
         self.entries.include(Height(self.floor));
         let key = request.key().unwrap_or_default();
-        let content = match Box::pin(self.entries.read(key)).await {
-            Ok(entry) => entry.content,
-            Err(entries::Error::Read(error)) => {
-                problem_of_read(error).map_err(Unsent::Failed)?;
-                return Ok(expected);
-            }
-            Err(entries::Error::Confidential(error)) => return Err(error.into()),
-            Err(error) => return Err(Unsent::Failed(error.into())),
+        let Some(Entry { content, .. }) = read_record(&self.entries, key.as_bytes()).await? else {
+            return Ok(expected);
         };
         if content == Content::Unreadable(Unreadable::Breach) {
             let why = "the record is in breach, so it has no value. Correct it with ledger.put";
@@ -226,8 +218,8 @@ impl Sender<'_> {
         };
 
         let ask = "SELECT WHERE $1::jsonb = $2::jsonb";
-        let equal = self.client.run(ask, &[&stored, &expected]).await;
-        let is_equal = equal.map_err(|error| Unsent::Failed(error.into()))? > 0;
+        let is_equal = self.client.finds(ask, &[&stored, &expected]).await;
+        let is_equal = is_equal.map_err(Halt::from)?;
         Ok(if is_equal { stored.into() } else { expected })
     }
 }

@@ -28,7 +28,7 @@ impl Sender<'_> {
             Ok(None) => return Ok(None),
             // A history that the members refuse must not stop the erasure of an ordinary value.
             Err(entries::Error::Read(error)) => {
-                problem_of_read(error).map_err(Unsent::Failed)?;
+                problem_of_read(error)?;
                 return Ok(None);
             }
             Err(error) => return Err(error.into()),
