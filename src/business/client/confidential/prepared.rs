@@ -40,7 +40,8 @@ impl From<Bytes> for PreparedWrite {
 }
 
 impl Keyring {
-    /// Seals and salts `storage`, and fails if the members could never accept the result.
+    /// Seals `operation` if it `is_confidential`, and salts its values in the `forgettable` spaces.
+    /// Fails if the members could never accept the result.
     #[crate::compiled_once]
     pub(crate) async fn prepare_as(
         &self,
