@@ -102,8 +102,7 @@ fn renames_and_replacements_do_not_share_what_is_held_back() {
         CREATE TABLE moved AS TABLE swapped; CREATE TABLE taken AS TABLE swapped",
     );
     let choice = ["--schema=public", "--tables=invoice"];
-    rig.share(&choice);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&choice);
 
     rig.alter(
         "BEGIN;

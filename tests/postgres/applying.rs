@@ -3,21 +3,19 @@
 use consortium::tables::{LargeRow, Row, Schema};
 use serde_json::json;
 
-use super::destination::{put, schema};
+use super::destination::{position, put, schema};
 use super::postgres::run;
 use super::tables::MEMBERS;
-use super::{Rig, alone, assert_says, destination_of, pair, rig_of, servers, with_ledger};
+use super::{alone, assert_says, destination_of, pair, rig_of, servers, with_ledger};
 
 #[test]
 fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again() {
     let Some(mut rig) = alone() else { return };
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "CREATE TABLE t (id int PRIMARY KEY, a text);
         INSERT INTO t SELECT id, 'first' FROM generate_series(1, 2500) id",
     );
-    rig.share(&["--tables", "t", "--progress", "json"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--tables", "t", "--progress", "json"]);
     rig.apply(&["--progress", "json"]);
     rig.equal("t");
     assert_says(&rig.log("share"), r#""progress":"copy""#);
@@ -27,37 +25,26 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
         "TRUNCATE alice.\"t/rows\"",
         "INSERT INTO alice.t VALUES (0)",
     ] {
-        let refused = rig.bob.try_sql("bob", change).expect_err("it is a copy");
-        assert_says(&refused, "alice.t/rows is read-only");
+        rig.rejects(change, "alice.t/rows is read-only");
     }
     let past_the_guard = "SET consortium.applies = on;";
-    rig.bob.sql(
-        "bob",
-        &format!(
-            "{past_the_guard} DELETE FROM alice.t WHERE id = 17;
+    rig.local(&format!(
+        "{past_the_guard} DELETE FROM alice.t WHERE id = 17;
         UPDATE alice.t SET a = 'forged' WHERE id = 2000; INSERT INTO alice.t VALUES (9999)"
-        ),
-    );
+    ));
     let (checked, code) = rig.check();
     let want = json!({"17": "missing", "2000": "changed", "9999": "not on the ledger"});
     assert_eq!((&checked[0]["differences"], code), (&want, Some(4)));
 
-    rig.alice.sql(
-        "alice",
-        "UPDATE t SET a = 'second' WHERE id IN (16, 17, 18)",
-    );
+    rig.alter("UPDATE t SET a = 'second' WHERE id IN (16, 17, 18)");
     rig.pauses("alice", "the copy has diverged: it lacks the row 17");
-    assert_eq!(
-        rig.bob.sql("bob", "SELECT a FROM alice.t WHERE id = 16"),
-        "first"
-    );
+    assert_eq!(rig.local("SELECT a FROM alice.t WHERE id = 16"), "first");
     rig.apply(&["--again"]);
     rig.equal("t");
-    rig.bob.sql(
-        "bob",
-        &format!("{past_the_guard} INSERT INTO alice.t VALUES (3000)"),
-    );
-    rig.alice.sql("alice", "INSERT INTO t VALUES (3000)");
+    rig.local(&format!(
+        "{past_the_guard} INSERT INTO alice.t VALUES (3000)"
+    ));
+    rig.alter("INSERT INTO t VALUES (3000)");
     rig.pauses("alice", "Key (id)=(3000) already exists");
     // A copy that is dropped is loaded again, without a restart.
     rig.local("DROP TABLE alice.\"t/rows\" CASCADE");
@@ -67,8 +54,7 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
 #[test]
 fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
     let Some(mut rig) = pair() else { return };
-    rig.alice
-        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, a text)");
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY, a text)");
     rig.share(&["--tables", "t"]);
     rig.apply(&["--history"]);
     let mut heights = Vec::new();
@@ -79,21 +65,16 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
         "UPDATE t SET a = 'late' WHERE id = 3",
     ] {
         rig.wait_for_log("share", "alice shares");
-        rig.alice.sql("alice", change);
+        rig.alter(change);
         rig.equal("t");
-        heights.push(
-            rig.bob
-                .sql("bob", "SELECT max(height) FROM consortium.history"),
-        );
+        heights.push(rig.local("SELECT max(height) FROM consortium.history"));
     }
     rig.kill("apply");
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "UPDATE t SET a = 'missed' WHERE id = 1; DELETE FROM t WHERE id = 3;
         UPDATE t SET a = 'last' WHERE id = 1",
     );
-    let row = ["row", "alice.t", "1", "--dir", "bob"];
-    rig.until("the last change", |rig| rig.done(&row).contains("last"));
+    rig.prints(&["row", "alice.t", "1", "--dir", "bob"], "last");
     rig.apply(&[]);
     assert_says(&rig.stopped("apply"), "add --history");
     rig.apply(&["--history", "--again"]);
@@ -126,7 +107,7 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
     let versions = "SELECT version, signer, value ->> 'a' FROM consortium.history \
         WHERE key = '1' ORDER BY version";
     assert_eq!(
-        rig.bob.sql("bob", versions),
+        rig.local(versions),
         "1|alice|due\n2|alice|paid\n4|alice|last"
     );
 
@@ -134,25 +115,20 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
     let shorten = "space change _tables/alice/ --keep-for 1s --vote --dir alice";
     let proposed = rig.json(&Vec::from_iter(shorten.split(' ')));
     let ballot = proposed["ballot"].as_str().expect("a ballot");
-    let succeeds = |rig: &Rig, words: &[&str]| {
-        let output = rig.command(words).output();
-        output.expect("the program runs").status.success()
-    };
     let history = ["history", "_tables/alice/table/t/2", "--dir", "bob"];
-    assert!(succeeds(&rig, &history));
+    rig.done(&history);
     for voter in rig.members_among(&["bob", "carol"]) {
-        let approve = ["ballot", "approve", ballot, "--dir", voter];
-        rig.until("an approval", |rig| succeeds(rig, &approve));
+        rig.succeeds(&["ballot", "approve", ballot, "--dir", voter]);
     }
     rig.until("the marker to expire", |rig| {
         rig.done(&["submit", "--dir", "bob", "put", "tick", "tock"]);
-        !succeeds(rig, &history)
+        run(&mut rig.command(&history)).is_err()
     });
-    rig.alice.sql("alice", "INSERT INTO t VALUES (2, 'again')");
+    rig.alter("INSERT INTO t VALUES (2, 'again')");
     rig.equal("t");
     let versions = "SELECT version, value ->> 'a' FROM consortium.history \
         WHERE key = '2' ORDER BY version";
-    assert_eq!(rig.bob.sql("bob", versions), "1|due\n2|\n3|again");
+    assert_eq!(rig.local(versions), "1|due\n2|\n3|again");
 }
 
 #[test]
@@ -161,18 +137,14 @@ fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
     let Some(mut rig) = rig_of(&["alice", "bob", "carol"]) else {
         return;
     };
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "CREATE TABLE t (id int PRIMARY KEY, a text, secret text);
         ALTER TABLE t ALTER a SET STORAGE EXTERNAL;
         INSERT INTO t VALUES (1, 'one', 'hidden'), (-1, 'hidden', 'hidden'),
             (-3, repeat('long', 3000), 'hidden');
         CREATE PUBLICATION chosen FOR TABLE t (id, a) WHERE (id > 0)",
     );
-    rig.bob.sql(
-        "bob",
-        "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION whole FOR ALL TABLES",
-    );
+    rig.local("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION whole FOR ALL TABLES");
     let (alice, bob) = (rig.alice.url("alice"), rig.bob.url("bob"));
     rig.done(&["client", "add", "erp", "--dir", "bob"]);
     let as_client = [
@@ -190,21 +162,18 @@ fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
     rig.share(&["--publication", "chosen"]);
     rig.apply(&["--history"]);
     rig.arrives("EXISTS (SELECT FROM alice.t)");
-    rig.alice.sql(
-        "alice",
-        "INSERT INTO t VALUES (-2, 'hidden', ''), (2, 'two', 'hidden')",
-    );
+    rig.alter("INSERT INTO t VALUES (-2, 'hidden', ''), (2, 'two', 'hidden')");
     rig.arrives("(SELECT string_agg(t::text, '' ORDER BY id) FROM alice.t t) = '(1,one)(2,two)'");
     // The log does not repeat a long value for a row that comes into the filter.
-    rig.alice.sql("alice", "UPDATE t SET id = 3 WHERE id = -3");
+    rig.alter("UPDATE t SET id = 3 WHERE id = -3");
     rig.arrives("(SELECT length(a) FROM alice.t WHERE id = 3) = 12000");
-    rig.bob.sql("bob", "INSERT INTO t VALUES (7)");
+    rig.local("INSERT INTO t VALUES (7)");
     rig.until("bob's row", |rig| {
         rig.alice
             .comes_true("alice", "EXISTS (SELECT FROM bob.t)", 1)
     });
     let all = "SELECT owner, key, signer FROM consortium.history";
-    assert_eq!(rig.alice.sql("alice", all), "bob|7|bob/erp");
+    assert_eq!(rig.alter(all), "bob|7|bob/erp");
     let events = rig.done(&["tail", "--from", "0", "--dir", "alice"]);
     assert!(
         !events.contains("hidden") && !events.contains("consortium"),
@@ -221,23 +190,16 @@ fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
 fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
     let Some(rig) = servers() else { return };
     let mut rig = with_ledger(rig, &["alice"], &["--checkpoint-blocks", "8"]);
-    rig.alice.sql(
-        "alice",
-        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)",
-    );
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)");
+    rig.replicate("t");
     rig.kill("apply");
-    let next = rig.bob.sql("bob", "SELECT next FROM consortium.position");
-    rig.alice.sql("alice", "UPDATE t SET id = 3 WHERE id = 1");
+    let next = rig.local("SELECT next FROM consortium.position");
+    rig.alter("UPDATE t SET id = 3 WHERE id = 1");
     let padding = "x".repeat(100_000);
     rig.until("pruned events", |rig| {
         rig.done(&["submit", "--dir", rig.reader(), "put", "padding", &padding]);
-        let asked = rig
-            .command(&["tail", "--from", &next, "--dir", rig.reader()])
-            .output();
-        String::from_utf8_lossy(&asked.expect("it runs").stderr).contains("pruned")
+        let asked = run(&mut rig.command(&["tail", "--from", &next, "--dir", rig.reader()]));
+        asked.is_err_and(|why| why.contains("pruned"))
     });
     rig.apply(&[]);
     rig.equal("t");
@@ -248,14 +210,11 @@ fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
 fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
     let Some(mut rig) = alone() else { return };
     let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
-    rig.alice.sql("alice", table);
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.alter(table);
+    rig.replicate("t");
     rig.kill("apply");
     // What invented events left behind: a table of a member that shares, and of one that does not.
-    rig.bob.sql(
-        "bob",
+    rig.local(
         "CREATE SCHEMA carol;
         CREATE TABLE alice.invented (id int); CREATE TABLE carol.t (id int);
         CREATE TABLE alice.notes (id int);
@@ -275,7 +234,7 @@ fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
     rig.apply(&["--again"]);
     rig.arrives("to_regclass('alice.invented') IS NULL AND to_regclass('carol.t') IS NULL");
     assert_eq!(rig.check().1, Some(0));
-    let own = rig.bob.sql("bob", "SELECT count(*) FROM alice.notes");
+    let own = rig.local("SELECT count(*) FROM alice.notes");
     assert_eq!(own, "0", "a table that is not a copy stays");
 }
 
@@ -286,10 +245,8 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
         return;
     };
     let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
-    rig.alice.sql("alice", table);
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.alter(table);
+    rig.replicate("t");
     rig.kill("share");
     // To `apply`, this looks the same as a member that proves an old state.
     let move_ahead = "UPDATE consortium.position SET next = 1000000";
@@ -298,11 +255,11 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
         "SELECT next = 1000000 FROM consortium.position",
     );
     rig.kill("apply");
-    rig.bob.sql("bob", move_ahead);
+    rig.local(move_ahead);
     // Turning the history on needs a fill, as pruned events do.
     rig.apply(&["--history"]);
     rig.wait_for_log("apply", refusal);
-    assert_eq!(rig.bob.sql("bob", is_ahead), "t");
+    assert_eq!(rig.local(is_ahead), "t");
     rig.apply(&["--again"]);
     rig.arrives(&format!("NOT ({is_ahead})"));
 
@@ -314,10 +271,10 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
     rig.until("a check that is refused", |rig| {
         run(&mut rig.command(&check)).is_err_and(|said| said.contains(not_current))
     });
-    rig.bob.sql("bob", move_ahead);
+    rig.local(move_ahead);
     rig.apply(&["--again"]);
     rig.wait_for_log("apply", not_current);
-    assert_eq!(rig.bob.sql("bob", is_ahead), "t");
+    assert_eq!(rig.local(is_ahead), "t");
 }
 
 #[test]
@@ -350,10 +307,6 @@ fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
     let read = Schema::read(old.to_string().as_bytes()).expect("a valid schema");
     let row = Row::new(&read, [Some("2"), Some("long")]);
     let (head, pieces) = LargeRow::split(&row, 7, 1000).expect("a small row");
-    let position = |copying: bool| {
-        let totals = json!({"rows": 0, "bytes": 0, "held": 0});
-        json!({"source": "s", "run": 1, "step": 1, "lsn": 1, "copying": copying, "totals": totals})
-    };
     let piece = str::from_utf8(&pieces[0]).expect("this row is ASCII");
     rig.writes(
         "carol",
@@ -393,14 +346,10 @@ fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
 #[ignore = "long: further ways to fill and check a copy"]
 fn a_transaction_of_many_buffered_batches_is_written_in_order() {
     let Some(mut rig) = alone() else { return };
-    rig.alice
-        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY, body text)");
+    rig.replicate("t");
     // Each `INSERT` of 75 rows fills a batch. Only the second batch has a row in pieces.
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "BEGIN; INSERT INTO t SELECT id, repeat('a', 60000) FROM generate_series(1, 75) id;
         UPDATE t SET body = 'second' WHERE id <= 10; DELETE FROM t WHERE id BETWEEN 11 AND 20;
         INSERT INTO t VALUES (0, repeat('large', 60000));

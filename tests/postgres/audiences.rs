@@ -2,12 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
-use consortium::api::Wait;
 use consortium::application::records::{Operation, Transaction};
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 
 use super::front::Front;
 use super::postgres::run;
@@ -59,33 +55,12 @@ impl Rig {
         run(self.command(words).env("CONSORTIUM_JSON_ERRORS", "1")).expect_err("it must fail")
     }
 
-    /// Starts a proxy that records the HTTP traffic of `member`.
-    fn front_of(&self, member: &str) -> Front {
-        let settings = fs::read_to_string(self.path(member).join("member.toml"));
-        let settings: toml::Table = settings.expect("a member").parse().expect("valid settings");
-        let address = settings["listen_api"].as_str().expect("an address");
-        Front::new(&format!("http://{address}"))
-    }
-
     /// Lets alice write an envelope that does not open, which her own commands would never do.
     fn write_damaged_envelope(&self, prefix: &str) {
-        let genesis = fs::read_to_string(self.path("genesis.json")).expect("a genesis file");
-        let genesis = Genesis::from_json(&genesis).expect("a valid genesis file");
-        let [_, api, _] = self.apply_without_member("bob");
-        let api = Api::new(api.trim_start_matches("--api=")).expect("an address");
-        let key = consortium_datadir::keys::identity(&self.path("alice")).expect("her key");
         let envelope = [&[2, 1, 0, 0, 0][..], &[7; 64 + 64 + 16]].concat();
         let put = Transaction::default().put(format!("{prefix}{}", "0".repeat(64)), envelope);
         let operation = Operation::Transact(put).to_bytes().expect("an operation");
-        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        let submitted = runtime.block_on(async {
-            let (doors, options) = (Arc::new(HttpTransport(vec![api])), Options::default());
-            let rules = TrustRoot::of(&genesis).expect("rules");
-            let client = Client::new(doors, rules, &genesis.parameters, key, options);
-            client.submit(operation.into(), Wait::Durable).await
-        });
-        let result = submitted.expect("it is submitted").result;
-        assert_eq!(result.expect("a result").code, 0);
+        assert_eq!(self.submit_unchecked("alice", operation).code, 0);
     }
 }
 
@@ -129,8 +104,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
             "multiple commands",
         ),
     ] {
-        rig.share(&for_bob(&["--where", condition]));
-        assert_says(&rig.stopped("share"), why);
+        rig.share_stops(&for_bob(&["--where", condition]), why);
     }
     // `share` waits until `apply` has announced the reader's key.
     rig.share(&for_bob(&["--where", "customer = 'bob'"]));
@@ -191,7 +165,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
         ALTER TABLE invoice DROP gone, ADD late text DEFAULT 'secret-margin';
         UPDATE invoice SET amount = amount + 1 WHERE id <> 4",
     );
-    rig.start("share", &Vec::from_iter(words.iter().map(String::as_str)));
+    rig.resume("share", &words);
     both_follow(&mut rig, "client", "remark");
     rig.copy_becomes("alice/bob.invoice", "current");
     assert_eq!(rig.check().1, Some(0));
@@ -220,7 +194,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     assert_error(&outsider, "no_table: not a reader");
 
     // Dave is asked for rows by their short names, and must learn neither the table nor the key.
-    let dave = rig.front_of("dave");
+    let dave = Front::new(&rig.url_of("dave"));
     let via_dave = ["--api", &dave.url[..], "--genesis", "genesis.json"];
     let ask = [
         &["row", "alice.invoice", "6", "--dir", "bob"][..],
@@ -242,8 +216,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     }
 
     // A narrower filter also applies to the changes that are waiting in the slot.
-    rig.share(&for_bob(&[]));
-    assert_says(&rig.stopped("share"), "shared with --where before");
+    rig.share_stops(&for_bob(&[]), "shared with --where before");
     rig.alter("INSERT INTO invoice VALUES (7, 'bob', 700, 'secret-margin', 'secret-outside')");
     rig.share(&for_bob(&["--where", "client = 'bob' AND amount < 60"]));
     rig.alter("DELETE FROM invoice WHERE id IN (3, 4)");
@@ -275,9 +248,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     let as_dave = [&["--dir", "dave", "-o", "json"][..], &via_dave].concat();
     for words in [&["list", "--partial"][..], &["tail", "--from", "0"]] {
         let words = [words, &as_dave].concat();
-        rig.until("the last write", |rig| {
-            run(&mut rig.command(&words)).is_ok_and(|printed| printed.contains("\"word\""))
-        });
+        rig.prints(&words, "\"word\"");
     }
     (1..=height).for_each(|height| dave.get(&format!("/v1/blocks/{height}")));
     rig.done(&["archive", "archive", "--dir", "dave"]);
@@ -339,8 +310,10 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
         "correct --where",
     );
     stops(&mut rig, &[], "shared with --where before");
-    rig.share(&["--publication", "everything", "--for", "bob"]);
-    assert_says(&rig.stopped("share"), "which --publication does not apply");
+    rig.share_stops(
+        &["--publication", "everything", "--for", "bob"],
+        "which --publication does not apply",
+    );
     rig.asks(
         &["--tables=secret_first", "--for=bob"],
         "restricted under the name deal",
@@ -448,7 +421,7 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
     let change = ["space", "change", prefix, "--dir", "alice", "--as", "alice"];
     let words = rig.kill("share");
     rig.done(&[&change[..], &["--add-readers", "carol", "--from-now"]].concat());
-    rig.start("share", &Vec::from_iter(words.iter().map(String::as_str)));
+    rig.resume("share", &words);
     assert_says(&rig.stopped("share"), "is not named in --for");
     rig.apply_for_carol();
     rig.share(&shop("bob,carol"));

@@ -20,8 +20,7 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
         CREATE TABLE free (id int PRIMARY KEY, a int DEFAULT 0); INSERT INTO free VALUES (1);
         CREATE SCHEMA later; CREATE TABLE later.written (id int PRIMARY KEY)",
     );
-    rig.share(&["--schema", "public"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--schema", "public"]);
     rig.kill("share");
     let _elsewhere = Session::open(&rig, "postgres", "BEGIN; CREATE TABLE batch ()");
     // The stream will omit this row, because its table is not published yet.
@@ -61,8 +60,7 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
         return;
     };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t VALUES (0)");
-    rig.share(&["--tables", "t"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--tables", "t"]);
     // Without these members, the ledger has no quorum.
     let mut absent = Vec::new();
     for member in rig.members_among(&["bob", "carol"]) {
@@ -78,10 +76,9 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
     });
     rig.alter("ALTER TABLE t ADD PRIMARY KEY (id)");
     rig.holds(&format!("NOT {IS_IN_THE_WAY}"));
-    rig.alice.stop("INT");
-    rig.alice.start();
+    rig.restart_source("INT");
     for (member, words) in absent {
-        rig.start(member, &Vec::from_iter(words.iter().map(String::as_str)));
+        rig.resume(member, &words);
     }
     rig.shares("t");
 }
@@ -153,8 +150,7 @@ fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
             FROM generate_series(1, 600) id;
         CREATE TABLE busy.log AS SELECT 'equal' AS line FROM generate_series(1, 300)",
     );
-    rig.share(&["--tables", "other"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--tables", "other"]);
     let mut load = Session::open(&rig, "alice", "SET application_name = load");
     load.send(
         "DO $$ BEGIN FOR i IN 1..1000000 LOOP

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use consortium_admin::ports;
 
-use super::postgres::run;
+use super::postgres::{Server, run};
 use super::tables::Rig;
 use super::{alone, assert_says, source_of};
 
@@ -46,17 +46,20 @@ fn listen(rig: &mut Rig) -> u16 {
         );
     }
     rig.alice.put("pg_hba.conf", RULES);
-    rig.alice.add(
-        "postgresql.conf",
-        "listen_addresses = '127.0.0.1'\nssl = on\nssl_ca_file = 'ca.crt'",
-    );
-    rig.alice.stop("INT");
-    let free = ports::free_pairs(1, &BTreeSet::new()).expect("a free port");
-    rig.alice.port = free[0].0.port();
     rig.alice
-        .add("postgresql.conf", &format!("port = {}", rig.alice.port));
-    rig.alice.start();
-    rig.alice.port
+        .add("postgresql.conf", "ssl = on\nssl_ca_file = 'ca.crt'");
+    listen_on_tcp(&mut rig.alice)
+}
+
+/// Restarts `server` on a free port of the loopback interface, and returns that port.
+pub(crate) fn listen_on_tcp(server: &mut Server) -> u16 {
+    server.stop("INT");
+    let free = ports::free_pairs(1, &BTreeSet::new()).expect("a free port");
+    server.port = free[0].0.port();
+    let settings = format!("listen_addresses = '127.0.0.1'\nport = {}", server.port);
+    server.add("postgresql.conf", &settings);
+    server.start();
+    server.port
 }
 
 #[test]
@@ -64,8 +67,7 @@ fn listen(rig: &mut Rig) -> u16 {
 fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
     let Some(mut rig) = alone() else { return };
     let port = listen(&mut rig);
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "
         CREATE ROLE keeper; GRANT CREATE ON DATABASE alice TO keeper;
         CREATE TABLE t (way text PRIMARY KEY); ALTER TABLE t OWNER TO keeper;
@@ -76,10 +78,7 @@ fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
         SET password_encryption = md5;
         CREATE ROLE hashed LOGIN REPLICATION PASSWORD 'secret' IN ROLE keeper;",
     );
-    rig.bob.sql(
-        "bob",
-        "CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier",
-    );
+    rig.local("CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier");
     rig.apply_as("apply", &(rig.bob.url("bob") + "&user=copier"), &[]);
     fs::write(rig.path(".pgpass"), "*:*:alice:plain:secret").expect("written");
     fs::set_permissions(rig.path(".pgpass"), fs::Permissions::from_mode(0o600)).expect("ours");
@@ -100,8 +99,7 @@ fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
             &["share", address, "--tables", "t", "--dir", "alice"],
         );
         rig.wait_for_log("share", "alice shares");
-        rig.alice
-            .sql("alice", &format!("INSERT INTO t VALUES ('{number}')"));
+        rig.alter(&format!("INSERT INTO t VALUES ('{number}')"));
         rig.equal("t");
     }
     for (address, what) in [
@@ -214,8 +212,7 @@ fn a_connection_is_encrypted_or_refused_whenever_that_of_psql_is() {
                 "postgresql.conf",
                 &format!("ssl_max_protocol_version = 'TLSv{version}'"),
             );
-            rig.alice.stop("INT");
-            rig.alice.start();
+            rig.restart_source("INT");
         }
         let environment = || variables.split(' ').filter_map(|it| it.split_once('='));
         let mut psql = rig.alice.tool("psql");

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Rig;
+use super::{Rig, assert_says};
 
 /// A key within a member's space, and its new value or `None` to delete it.
 pub(crate) type Write = (String, Option<String>);
@@ -22,10 +22,32 @@ pub(crate) fn schema(columns: &[(&str, &str)]) -> Value {
     json!({"columns": all, "key": [columns[0].0], "copied": "c"})
 }
 
+/// Returns the schema of a table without a key, which has one column of text.
+pub(crate) fn keyless_schema(column: &str) -> Value {
+    let mut keyless = schema(&[(column, "text")]);
+    keyless["format"] = json!(2);
+    keyless["key"] = json!("");
+    keyless["key_columns"] = json!([]);
+    keyless
+}
+
+/// Returns a position of `share`, which is in the middle of a transaction if it `is_copying`.
+pub(crate) fn position(is_copying: bool) -> Value {
+    let totals = json!({"rows": 0, "bytes": 0, "held": 0});
+    json!({"source": "s", "run": 1, "step": 1, "lsn": 1, "copying": is_copying, "totals": totals})
+}
+
 impl Rig {
     /// Runs statements in bob's database.
     pub(crate) fn local(&self, statements: &str) -> String {
         self.bob.sql("bob", statements)
+    }
+
+    /// Runs `statements` in bob's database, which must fail with a message that contains `why`.
+    #[track_caller]
+    pub(crate) fn rejects(&self, statements: &str, why: &str) {
+        let said = self.bob.try_sql("bob", statements).expect_err(statements);
+        assert_says(&said, why);
     }
 
     pub(crate) fn create_space(&self, owner: &str) {

@@ -116,8 +116,7 @@ fn a_restored_snapshot_is_noticed_after_its_wal_has_grown_again() {
     rig.alter("INSERT INTO t VALUES (2)");
     rig.shares("t");
     // A crash also moves the slot back, but loses nothing.
-    rig.alice.stop("QUIT");
-    rig.alice.start();
+    rig.restart_source("QUIT");
     rig.alter("INSERT INTO t VALUES (3)");
     rig.shares("t");
 
@@ -127,9 +126,8 @@ fn a_restored_snapshot_is_noticed_after_its_wal_has_grown_again() {
     fs::rename(snapshot, data).expect("the directory is ours");
     rig.alice.start();
     rig.alter("INSERT INTO t VALUES (4); SELECT pg_switch_wal(); INSERT INTO t VALUES (5)");
-    rig.share(&["--tables=t"]);
-    assert_says(
-        &rig.stopped("share"),
+    rig.share_stops(
+        &["--tables=t"],
         "the ledger has changes that this database lacks",
     );
     rig.share(&["--tables=t", "--again"]);

@@ -287,8 +287,7 @@ fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
     rig.copy_is("consortium.pieces", "");
     let note = "SELECT note FROM consortium.as_of(null::alice.scan, now()) WHERE id = 1";
     assert_eq!(rig.local(note), "changed");
-    let refused = rig.bob.try_sql("bob", "DELETE FROM alice.log");
-    assert_says(&refused.expect_err("it is a copy"), "read-only");
+    rig.rejects("DELETE FROM alice.log", "read-only");
     rig.alter("TRUNCATE log; INSERT INTO log VALUES (1, NULL)");
     rig.equal("log");
 }

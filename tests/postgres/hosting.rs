@@ -25,8 +25,7 @@ fn advice_names_the_settings_of_a_managed_service_or_of_patroni() {
         REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM public;
         CREATE TABLE t (id int PRIMARY KEY); ALTER SYSTEM SET wal_level = replica",
     );
-    rig.alice.stop("INT");
-    rig.alice.start();
+    rig.restart_source("INT");
     let url = rig.alice.url("alice") + "&user=tenant";
     rig.start("share", &["share", &url, "--dir=alice", "--tables=t"]);
     let said = rig.stopped("share");
@@ -35,8 +34,7 @@ fn advice_names_the_settings_of_a_managed_service_or_of_patroni() {
 
     let name = "SET application_name = 'Patroni heartbeat'";
     let _patroni = Session::open(&rig, "postgres", name);
-    rig.share(&["--tables=t"]);
-    assert_says(&rig.stopped("share"), "--pg wal_level=logical");
+    rig.share_stops(&["--tables=t"], "--pg wal_level=logical");
 }
 
 /// A Patroni that manages one server, and keeps its own state with its built-in Raft.

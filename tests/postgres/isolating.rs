@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Stdio;
 
 use consortium::tables::{LargeRow, Row, Schema, TABLES_EVER_MAX};
 use serde_json::json;
 
-use super::destination::{delete, put, schema};
+use super::destination::{delete, keyless_schema, position, put, schema};
+use super::postgres::run;
+use super::source::Session;
 use super::{Rig, alone, assert_says, destination_of};
 
 /// Creates the spaces of alice and carol, and alice's table `t`.
@@ -152,13 +153,7 @@ fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
     let forged = json!({"put": {"key": "_tables/alice/table/t/9", "value": "{}"}});
     let forged = json!({"transact": {"do": [forged]}}).to_string();
     let submit = ["submit", "--dir", "carol", "--as", "carol", &forged];
-    assert!(
-        !rig.command(&submit)
-            .output()
-            .expect("it runs")
-            .status
-            .success()
-    );
+    assert!(run(&mut rig.command(&submit)).is_err());
 
     rig.writes("carol", &[put("table/t/2", "[")]);
     rig.apply(&["--except", "carol"]);
@@ -171,10 +166,7 @@ fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
 #[ignore = "long: further faults of one owner"]
 fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
     let Some(mut rig) = two_members() else { return };
-    let totals = json!({"rows": 0, "bytes": 0, "held": 0});
-    let mut position = json!({"source": "s", "run": 1, "step": 1, "lsn": 1, "totals": totals});
-    position["copying"] = true.into();
-    rig.writes("carol", &[put("position", &position)]);
+    rig.writes("carol", &[put("position", position(true))]);
     rig.apply(&[]);
     alice_continues(&mut rig, 1);
     let (checked, code) = rig.check();
@@ -188,10 +180,9 @@ fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
     let wide = schema(&[("id", "integer"), ("a", "integer")]);
     let narrow = put("schema/t", schema(&[("id", "integer")]));
     let row = |a: &str| put("table/t/1", json!({"id": "1", "a": a}));
-    position["copying"] = false.into();
     rig.writes(
         "carol",
-        &[put("position", &position), row("7"), narrow.clone()],
+        &[put("position", position(false)), row("7"), narrow.clone()],
     );
     for _ in 0..2 {
         rig.writes("carol", &[put("schema/t", &wide)]);
@@ -208,9 +199,7 @@ fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
     assert!(!log.contains(&"x".repeat(200)));
 
     // Reloading a table stores a large row once, however many rows claim its pieces.
-    let mut keyless = schema(&[("a", "text")]);
-    (keyless["format"], keyless["key"]) = (json!(2), json!(""));
-    keyless["key_columns"] = json!([]);
+    let keyless = keyless_schema("a");
     let read = Schema::read(keyless.to_string().as_bytes()).expect("a valid schema");
     let (head, pieces) = LargeRow::split(&Row::new(&read, [Some("long")]), 7, 99).expect("a row");
     let head = String::from_utf8(head.to_json()).expect("JSON");
@@ -240,20 +229,11 @@ fn a_lock_or_a_constraint_on_one_copy_does_not_stall_the_others() {
     rig.writes("carol", &[with("a")]);
     rig.apply(&[]);
     rig.copy_is("carol.t", "");
-    let mut psql = rig.bob.tool("psql");
-    let psql = psql.args(["-Xq", "bob"]).stdin(Stdio::piped());
-    let mut reader = psql.stdout(Stdio::null()).spawn().expect("psql starts");
-    let mut input = reader.stdin.take().expect("a pipe");
-    writeln!(input, "BEGIN; TABLE carol.t;").expect("psql reads its input");
-    rig.arrives(
-        "EXISTS (SELECT FROM pg_stat_activity WHERE state = 'idle in transaction' \
-                 AND application_name = 'psql' AND pg_stat_clear_snapshot() IS NOT NULL)",
-    );
+    let mut reader = Session::open_at(&rig.bob, "bob", "BEGIN; TABLE carol.t");
     rig.writes("carol", &[with("b")]);
     rig.pauses("carol", "lock timeout");
     alice_continues(&mut rig, 1);
-    drop(input);
-    reader.wait().expect("psql ends");
+    reader.run("COMMIT");
     rig.copy_is("(SELECT b FROM carol.t)", "");
 
     rig.local("ALTER TABLE carol.\"t/rows\" ADD CONSTRAINT own UNIQUE (b) INITIALLY DEFERRED");
@@ -300,9 +280,7 @@ fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
 fn a_value_of_a_newer_server_is_reported_with_both_versions() {
     let Some(mut rig) = alone() else { return };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY, span interval); INSERT INTO t VALUES (1)");
-    rig.share(&["--tables=t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.replicate("t");
     rig.kill("share");
     let ours = rig.local("SELECT :SERVER_VERSION_NUM / 10000");
     let position = rig.done(&["get", "_tables/alice/position", "--dir=alice"]);

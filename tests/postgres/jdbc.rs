@@ -1,30 +1,15 @@
 //! Runs the Java program of the supply chain example, which uses nothing but JDBC.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use consortium_admin::ports;
-
+use super::connecting::listen_on_tcp;
+use super::destination;
 use super::postgres::run;
-use super::{Rig, destination};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
 pub(crate) const DRIVER: &str = "/usr/share/java/postgresql.jar";
 const COMPANIES: [&str; 4] = ["buyer", "maker", "carrier", "bank"];
-
-/// Restarts bob's server on a free port, because the driver cannot use a Unix socket.
-pub(crate) fn listen_on_tcp(rig: &mut Rig) -> u16 {
-    rig.bob.stop("INT");
-    let port = ports::free_pairs(1, &BTreeSet::new()).expect("a free port")[0]
-        .0
-        .port();
-    let settings = format!("listen_addresses = '127.0.0.1'\nport = {port}");
-    rig.bob.add("postgresql.conf", &settings);
-    rig.bob.port = port;
-    rig.bob.start();
-    port
-}
 
 #[test]
 #[ignore = "long: needs Java"]
@@ -41,7 +26,8 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     for company in ["carrier", "bank", "north", "south", "maker"] {
         rig.done(&["rulebook", "approve", &rulebook, "--dir", company]);
     }
-    let port = listen_on_tcp(&mut rig);
+    // The driver cannot use a Unix socket.
+    let port = listen_on_tcp(&mut rig.bob);
     for company in COMPANIES {
         rig.bob
             .sql("postgres", &format!("CREATE DATABASE {company}"));

@@ -40,6 +40,7 @@ mod pooling;
 mod postgres;
 mod quotas;
 mod replacing;
+mod rig;
 mod sharing;
 mod source;
 mod sql;

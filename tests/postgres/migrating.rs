@@ -102,12 +102,10 @@ fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison(
         (0..MIGRATIONS.len()).map(each).collect()
     };
     rig.alter(&(script("live", |_| CREATE) + &script("late", |_| CREATE)));
-    rig.share(&["--schema", "public"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--schema", "public"]);
     rig.kill("share");
     rig.alter(&script("late", |n| MIGRATIONS[n].0));
-    rig.share(&["--schema", "public"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--schema", "public"]);
     rig.alter(&script("live", |n| MIGRATIONS[n].0));
     let adds_data = |migration: &str| {
         let words = ["ADD b", "ADD c", "CREATE TABLE"];
@@ -164,8 +162,7 @@ fn changes_that_bypass_the_stream_are_shared() {
         CREATE PUBLICATION chosen FOR TABLE parted, returns, deep, composite, grown, muted
             WITH (publish_via_partition_root)",
     );
-    rig.share(&["--publication", "chosen"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--publication", "chosen"]);
     rig.alter(
         "BEGIN; ALTER TABLE parted DETACH PARTITION low; UPDATE low SET id = 3 WHERE id = 1;
         ALTER TABLE parted ATTACH PARTITION low FOR VALUES FROM (0) TO (10);
@@ -217,8 +214,7 @@ fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() 
         CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE diary (id int PRIMARY KEY, a mood);
         CREATE TABLE plain (id int PRIMARY KEY); CREATE TYPE size AS ENUM ('s')",
     );
-    rig.share(&["--schema", "public", "--compare-every", "0"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--schema", "public", "--compare-every", "0"]);
     rig.alter("INSERT INTO hourly VALUES (1)");
     rig.shares("hourly");
     assert_eq!(rig.comparisons("hourly"), 1, "the partition is known");
@@ -239,8 +235,7 @@ fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() 
         ALTER TYPE size RENAME VALUE 's' TO 'small';
         DELETE FROM log WHERE column1 = 1; INSERT INTO diary VALUES (2)",
     );
-    rig.alice.stop("KILL");
-    rig.alice.start();
+    rig.restart_source("KILL");
     rig.share(&["--schema", "public", "--compare-every", "0"]);
     for table in ["diary", "hourly", "visitor", "log"] {
         rig.shares(table);
@@ -255,8 +250,7 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
         return;
     };
     rig.alter(&(CREATE.replace('@', "t") + "CREATE TABLE log AS VALUES (1), (1)"));
-    rig.share(&["--tables", "t,log", "--compare-every", "0"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--tables", "t,log", "--compare-every", "0"]);
     assert_eq!(rig.check_source().1, Some(0));
     let key = |key: &str| format!("_tables/alice/table/{key}");
     let damage = json!({"transact": {"do": [
@@ -292,8 +286,7 @@ fn check_waits_for_a_migration_that_share_has_not_published_yet() {
         return;
     };
     rig.alter(&(CREATE.replace('@', "t") + &CREATE.replace('@', "gone")));
-    rig.share(&["--tables", "t,gone", "--compare-every", "0"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--tables", "t,gone", "--compare-every", "0"]);
 
     let share = rig.id("share").to_string();
     let signal = |name: &str| run(Command::new("kill").args([name, &share])).expect("a signal");
@@ -382,8 +375,7 @@ fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
         "CREATE TABLE t (id int PRIMARY KEY, state text, scan bytea);
         INSERT INTO t VALUES (1, 'copied', decode(repeat('00ff', 100000), 'hex'))",
     );
-    rig.share(&["--tables", "t"]);
-    rig.wait_for_log("share", "alice shares");
+    rig.share_until_ready(&["--tables", "t"]);
     assert_eq!(rig.stored("piece/").len(), 2);
     // The stream omits the unchanged long value, so it is read from the pieces.
     rig.alter("UPDATE t SET state = 'moved', id = 2");

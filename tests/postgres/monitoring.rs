@@ -12,22 +12,13 @@ fn curl(arguments: &[&str]) -> String {
     run(Command::new("curl").arg("-s").args(arguments)).unwrap_or_default()
 }
 
-fn check_says(rig: &mut Rig, member: &str, text: &str) {
-    rig.until(text, |rig| {
-        let output = rig
-            .command(&["status", "--check", "--dir", member])
-            .output();
-        String::from_utf8_lossy(&output.expect("it runs").stdout).contains(text)
-    });
-}
-
 #[test]
 fn a_dead_job_is_reported_until_its_own_company_retires_it() {
     let Some(mut rig) = pair() else { return };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
     rig.share(&["--tables=mistyped"]);
     rig.stopped("share");
-    check_says(&mut rig, "alice", "OK");
+    rig.check_says("alice", "OK");
 
     let consent = rig.done(&["client", "consent", "alice/erp", "erp", "--dir=alice"]);
     rig.done(&["client", "add", "erp", &consent, "--dir=alice"]);
@@ -52,7 +43,7 @@ fn a_dead_job_is_reported_until_its_own_company_retires_it() {
 
     // A table that cannot be shared must not keep the alert about a dead job firing.
     rig.alter("CREATE TABLE child () INHERITS (t)");
-    check_says(&mut rig, "alice", "does not share all selected tables");
+    rig.check_says("alice", "does not share all selected tables");
     assert_says(&metrics(), &format!("{healthy} 1"));
 
     // A commit that hangs is lag, although `apply` has read every event.
@@ -75,16 +66,16 @@ fn a_dead_job_is_reported_until_its_own_company_retires_it() {
     });
     rig.kill("apply");
     rig.restart("alice");
-    check_says(&mut rig, "alice", "WARNING: share alice is not running");
-    check_says(&mut rig, "bob", "status --retire apply-bob");
+    rig.check_says("alice", "WARNING: share alice is not running");
+    rig.check_says("bob", "status --retire apply-bob");
     foreign_and_replayed_reports_are_rejected(&rig, url);
     assert_says(&metrics(), &format!("{healthy} 0"));
     assert!(!metrics().contains("consortium_share_lag_rows"));
 
     rig.done(&[&share[..], &["--end"]].concat());
     rig.done(&["status", "--retire=apply-bob", "--dir=bob"]);
-    check_says(&mut rig, "alice", "OK");
-    check_says(&mut rig, "bob", "OK");
+    rig.check_says("alice", "OK");
+    rig.check_says("bob", "OK");
 }
 
 fn foreign_and_replayed_reports_are_rejected(rig: &Rig, url: &str) {

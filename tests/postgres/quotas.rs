@@ -13,9 +13,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
         "CREATE TABLE t (id int PRIMARY KEY, body text);
         INSERT INTO t SELECT id, repeat('x', 60000) FROM generate_series(1, 70) id",
     );
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.replicate("t");
     // These deletions are short enough for one operation, which would move 4 MB into the history.
     rig.alter("DELETE FROM t WHERE id > 1");
     rig.wait_for_log("share", "they will be sent in smaller parts");

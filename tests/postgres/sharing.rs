@@ -74,10 +74,8 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
         let row = |n| format!("INSERT INTO kinds VALUES ({}, {});", first + n, row(n));
         (0..3).map(row).collect::<String>() + &format!("INSERT INTO kinds VALUES ({first} + 3);")
     };
-    rig.alice.sql(
-        "alice",
-        &format!(
-            r#"CREATE TYPE mood AS ENUM ('calm', 'a, b'); CREATE DOMAIN code AS varchar(2);
+    rig.alter(&format!(
+        r#"CREATE TYPE mood AS ENUM ('calm', 'a, b'); CREATE DOMAIN code AS varchar(2);
         CREATE TABLE kinds (id int PRIMARY KEY, {}); {}
         CREATE TABLE "Odd ""name""; --" ("k'\" text, at timestamptz, b bool, r int,
             twice int GENERATED ALWAYS AS (2 * r) STORED, PRIMARY KEY (b, "k'\", at));
@@ -87,10 +85,9 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
         ALTER ROLE odd SET datestyle = 'SQL, DMY'; ALTER ROLE odd SET timezone = 'Asia/Tokyo';
         ALTER ROLE odd SET intervalstyle = sql_standard; ALTER ROLE odd SET bytea_output = escape;
         ALTER ROLE odd SET extra_float_digits = -3;"#,
-            columns.collect::<Vec<_>>().join(", "),
-            insert(0),
-        ),
-    );
+        columns.collect::<Vec<_>>().join(", "),
+        insert(0),
+    ));
     let (url, odd) = (
         rig.alice.url("alice") + "&user=odd",
         r#""Odd ""name""; --""#,
@@ -112,7 +109,7 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
         r#"{} UPDATE {odd} SET "k'\" = "k'\" || '/', r = 2"#,
         insert(10)
     );
-    rig.alice.sql("alice", &change);
+    rig.alter(&change);
     rig.equal("kinds");
     rig.arrives(&format!("(SELECT sum(r) FROM alice.{odd}) = 14"));
     let (checked, code) = rig.check();
@@ -122,7 +119,7 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
     );
     let differs = "SELECT count(*) FROM (SELECT t::text FROM alice.kinds t EXCEPT \
         SELECT t::text FROM consortium.as_of(null::alice.kinds, now()) t) missed";
-    assert_eq!(rig.bob.sql("bob", differs), "0");
+    assert_eq!(rig.local(differs), "0");
     let key = ["t", "a/b/", "2026-12-25 12:00:00+00", "--dir", rig.reader()];
     let row = rig.done(&[&["row", r#"alice.Odd "name"; --"#], &key[..]].concat());
     assert_eq!(
@@ -152,7 +149,7 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
         "CREATE TABLE keyed (id int PRIMARY KEY, {columns});
         CREATE TABLE keyless (id int, {columns});"
     );
-    rig.alice.sql("alice", &(create + &both(-50, "n / 100.0")));
+    rig.alter(&(create + &both(-50, "n / 100.0")));
     rig.share(&["--tables", "keyed,keyless"]);
     rig.apply(&[]);
     rig.equal("keyed");
@@ -166,19 +163,19 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
             FOR EACH ROW WHEN (new.id % 100 = 0) EXECUTE FUNCTION public.note()",
     );
     for (first, price) in [(100, "n"), (200, "CASE n WHEN 250 THEN 'NaN' ELSE 0.5 END")] {
-        rig.alice.sql("alice", &both(first, price));
+        rig.alter(&both(first, price));
         rig.equal("keyed");
         rig.equal("keyless");
     }
     rig.copy_is("public.used", "(COPY)(INSERT)");
     // COPY would ignore a rule.
     rig.local("CREATE RULE note AS ON INSERT TO alice.\"keyed/rows\" DO ALSO NOTHING");
-    rig.alice.sql("alice", &rows("keyed", 300, "n"));
+    rig.alter(&rows("keyed", 300, "n"));
     rig.equal("keyed");
     rig.copy_is("public.used", "(COPY)(INSERT)(INSERT)");
     // A COPY that cannot start pauses only its member, like any other failed statement.
     rig.local("ALTER TABLE alice.\"keyless/rows\" RENAME note TO other");
-    rig.alice.sql("alice", &rows("keyless", 300, "n"));
+    rig.alter(&rows("keyless", 300, "n"));
     rig.pauses("alice", "note");
     rig.local("ALTER TABLE alice.\"keyless/rows\" RENAME other TO note");
     rig.equal("keyless");
@@ -188,8 +185,7 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
 #[test]
 fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
     let Some(mut rig) = alone() else { return };
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "
         CREATE TABLE doc (id int PRIMARY KEY, state text, body text);
         ALTER TABLE doc ALTER body SET STORAGE EXTERNAL;
@@ -230,7 +226,7 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
         ("part", "TRUNCATE low"),
         ("part", "ALTER TABLE part DETACH PARTITION high"),
     ] {
-        rig.alice.sql("alice", change);
+        rig.alter(change);
         rig.equal(table);
     }
     assert_says(&rig.log("share"), "ALTER TABLE doc REPLICA IDENTITY FULL");
@@ -283,13 +279,8 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
 #[ignore = "long: it stops a transaction half way"]
 fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     let Some(mut rig) = alone() else { return };
-    rig.alice.sql(
-        "alice",
-        "CREATE TABLE t (id int PRIMARY KEY, body text, dictionary regdictionary)",
-    );
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY, body text, dictionary regdictionary)");
+    rig.replicate("t");
     // The stream stops half way, because the server needs a locked catalog to print a dictionary.
     let mut writer = Session::open(
         &rig,
@@ -300,7 +291,7 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     let mut holder = Session::open(&rig, "alice", "BEGIN; LOCK pg_ts_dict");
     writer.run("COMMIT");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
-    assert_eq!(rig.bob.sql("bob", "SELECT count(*) FROM alice.t"), "0");
+    assert_eq!(rig.local("SELECT count(*) FROM alice.t"), "0");
     // Nor does who comes now see the half that the state has.
     rig.bob.sql("postgres", "CREATE DATABASE late");
     rig.apply_as("late", &rig.bob.url("late"), &[]);
@@ -362,10 +353,8 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
         "postgresql.auto.conf",
         "wal_level = replica\nmax_slot_wal_keep_size = -1",
     );
-    rig.alice.stop("INT");
-    rig.alice.start();
-    rig.alice.sql(
-        "alice",
+    rig.restart_source("INT");
+    rig.alter(
         "CREATE TABLE t (id int PRIMARY KEY, price money); ALTER TABLE t REPLICA IDENTITY NOTHING;
         INSERT INTO t VALUES (1, '2.50'); CREATE TABLE busy (body text);
         CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id);
@@ -375,45 +364,34 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
 
     rig.share(&["--tables", "t"]);
     let said = rig.stopped("share");
-    rig.alice.sql("alice", &statements(&said));
-    rig.alice.stop("INT");
-    rig.alice.start();
-    assert_eq!(
-        rig.alice.sql("alice", "SHOW max_slot_wal_keep_size"),
-        "10GB"
-    );
+    rig.alter(&statements(&said));
+    rig.restart_source("INT");
+    assert_eq!(rig.alter("SHOW max_slot_wal_keep_size"), "10GB");
     for (tables, what) in [
         ("parted", "public.fleeting are not written to the WAL"),
         ("nothing", "no table nothing"),
     ] {
-        rig.share(&["--tables", tables]);
-        assert_says(&rig.stopped("share"), what);
+        rig.share_stops(&["--tables", tables], what);
     }
-    assert_eq!(rig.alice.sql("alice", made), "0|0");
+    assert_eq!(rig.alter(made), "0|0");
 
     rig.share(&["--tables", "t", "--metrics", "127.0.0.1:0"]);
     rig.apply(&[]);
     rig.equal("t");
     let advice = "ALTER TABLE public.t REPLICA IDENTITY DEFAULT;";
     assert_says(&rig.log("share"), advice);
-    rig.alice.sql("alice", advice);
+    rig.alter(advice);
     let is_moved = "EXISTS (SELECT FROM pg_publication_tables WHERE pubname !~ 'inserts')";
     rig.holds(is_moved);
     // A quiet table of a busy database keeps no log.
     let busy = "INSERT INTO busy SELECT repeat('x', 999) FROM generate_series(1, 3000);
         SELECT pg_current_wal_lsn()";
-    let end = rig.alice.sql("alice", busy);
+    let end = rig.alter(busy);
     // The position is written sooner if the stream is a whole WAL segment ahead of it.
     rig.alter(&"INSERT INTO busy VALUES (''); SELECT pg_switch_wal();".repeat(2));
     let confirmed = format!("(SELECT confirmed_flush_lsn FROM pg_replication_slots) >= '{end}'");
-    rig.until("the log", |rig| {
-        rig.alice.comes_true("alice", &confirmed, 1)
-    });
-    let status = ["status", "--dir", "alice"];
-    rig.until("no lag", |rig| {
-        run(&mut rig.command(&status))
-            .is_ok_and(|said| said.contains("share alice: behind by 0 rows"))
-    });
+    rig.holds(&confirmed);
+    rig.status_says("share alice: behind by 0 rows");
     let said = rig.log("share");
     let url = said
         .lines()
@@ -429,14 +407,11 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     // While the ledger is away the slot grows up to its bound.
     rig.kill("apply");
     let member = rig.kill("alice");
-    rig.alice
-        .sql("alice", &format!("INSERT INTO t VALUES (2, 1); {busy}"));
-    rig.share(&["--tables", "t", "--keep-mib", "1"]);
-    assert_says(&rig.stopped("share"), "exceeds --keep-mib");
-    assert_eq!(rig.alice.sql("alice", made), "2|0");
-    rig.start("alice", &Vec::from_iter(member.iter().map(String::as_str)));
-    rig.share(&["--tables", "t"]);
-    assert_says(&rig.stopped("share"), "add --again");
+    rig.alter(&format!("INSERT INTO t VALUES (2, 1); {busy}"));
+    rig.share_stops(&["--tables", "t", "--keep-mib", "1"], "exceeds --keep-mib");
+    assert_eq!(rig.alter(made), "2|0");
+    rig.resume("alice", &member);
+    rig.share_stops(&["--tables", "t"], "add --again");
     rig.share(&["--tables", "t", "--again"]);
     rig.apply(&[]);
     rig.equal("t");
@@ -448,16 +423,15 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
         "another share",
     );
     rig.kill("share");
-    rig.until("the end", |rig| run(&mut rig.command(&end)).is_ok());
-    assert_eq!(rig.alice.sql("alice", made), "0|0");
+    rig.succeeds(&end);
+    assert_eq!(rig.alter(made), "0|0");
 }
 
 #[test]
 #[ignore = "long: further sizes and interruptions"]
 fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_restored() {
     let Some(mut rig) = alone() else { return };
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "CREATE TABLE small (id int PRIMARY KEY);
         CREATE TABLE t (id int PRIMARY KEY, body text);
         INSERT INTO t SELECT id, repeat('x', 50000) FROM generate_series(1, 9) id",
@@ -471,10 +445,7 @@ fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_rest
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
     rig.kill("share");
     holder.run("COMMIT");
-    rig.alice.sql(
-        "alice",
-        "DELETE FROM t WHERE id IN (1, 7); UPDATE t SET body = '' WHERE id = 2",
-    );
+    rig.alter("DELETE FROM t WHERE id IN (1, 7); UPDATE t SET body = '' WHERE id = 2");
     rig.share(&["--tables", "small,t"]);
     rig.equal("t");
     let versions = rig.json(&["history", "_tables/alice/table/t/3", "--dir", "alice"]);
@@ -483,18 +454,13 @@ fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_rest
         "what was there is not shared again"
     );
 
-    rig.alice.sql(
-        "alice",
+    rig.alter(
         "BEGIN; CREATE TABLE new (LIKE t INCLUDING ALL);
         INSERT INTO new VALUES (10, 'new'); ALTER TABLE t RENAME TO old;
         ALTER TABLE new RENAME TO t; COMMIT",
     );
     rig.equal("t");
-    assert_eq!(
-        rig.bob
-            .sql("bob", "SELECT to_regclass('alice.old') IS NULL"),
-        "t"
-    );
+    assert_eq!(rig.local("SELECT to_regclass('alice.old') IS NULL"), "t");
 
     let shell = |rig: &super::Rig, line: &str| {
         let mut shell = std::process::Command::new("sh");
@@ -503,10 +469,7 @@ fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_rest
     rig.alice.stop("INT");
     shell(&rig, "cp -a data before");
     rig.alice.start();
-    rig.alice.sql(
-        "alice",
-        "SELECT pg_switch_wal(); INSERT INTO t VALUES (11, 'undone')",
-    );
+    rig.alter("SELECT pg_switch_wal(); INSERT INTO t VALUES (11, 'undone')");
     rig.equal("t");
     rig.alice.stop("INT");
     shell(&rig, "rm -r data && mv before data");

@@ -7,8 +7,8 @@ use std::process::{Child, Stdio};
 use consortium::tables::{Row, Schema};
 use serde_json::Value;
 
-use super::Rig;
 use super::postgres::{Server, run};
+use super::{Rig, assert_says};
 
 /// A `psql` session that stays open until it is dropped.
 pub(crate) struct Session(Child);
@@ -150,9 +150,26 @@ impl Rig {
 
     /// Waits until `status` at alice's contains `what`.
     pub(crate) fn status_says(&mut self, what: &str) {
-        self.until(what, |rig| {
-            run(&mut rig.command(&["status", "--dir", "alice"])).is_ok_and(|it| it.contains(what))
-        });
+        self.prints(&["status", "--dir", "alice"], what);
+    }
+
+    /// Starts `share`, and waits until it has shared all of its tables.
+    pub(crate) fn share_until_ready(&mut self, options: &[&str]) {
+        self.share(options);
+        self.wait_for_log("share", "alice shares");
+    }
+
+    /// Starts `share`, which must stop with a message that contains `why`.
+    #[track_caller]
+    pub(crate) fn share_stops(&mut self, options: &[&str], why: &str) {
+        self.share(options);
+        assert_says(&self.stopped("share"), why);
+    }
+
+    /// Stops alice's server with `signal`, and starts it again.
+    pub(crate) fn restart_source(&mut self, signal: &str) {
+        self.alice.stop(signal);
+        self.alice.start();
     }
 
     /// Waits until `condition` holds in alice's database.

@@ -154,8 +154,7 @@ fn thirty_failovers_need_nobody_and_disclose_nothing() {
     let mut times = Vec::new();
     for round in 1..=FAILOVERS {
         if round % 7 == 0 {
-            rig.alice.stop("KILL");
-            rig.alice.start();
+            rig.restart_source("KILL");
             drop(mem::replace(&mut load, Load::start(&mut rig, &application)));
         }
         attach_standby(&mut rig, round % 3 != 0);
@@ -202,8 +201,6 @@ fn check_copies(rig: &mut Rig) {
         assert!(seen.contains("fair") && !seen.contains("secret"));
     }
     for member in ["alice", "bob"] {
-        rig.until("a healthy member", |rig| {
-            run(&mut rig.command(&["status", "--check", "--dir", member])).is_ok()
-        });
+        rig.succeeds(&["status", "--check", "--dir", member]);
     }
 }

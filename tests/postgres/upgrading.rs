@@ -14,15 +14,14 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::destination::{put, schema};
+use super::destination::{keyless_schema, put, schema};
 use super::postgres::run;
 use super::{Rig, assert_says, destination_of, servers};
 
 impl Rig {
     /// Moves a ledger whose only member is `member` to the newest format.
     pub(crate) fn upgrade_ledger(&mut self, member: &str) {
-        let consent = ["upgrade", "consent", "--dir", member];
-        self.until("an upgrade", |rig| run(&mut rig.command(&consent)).is_ok());
+        self.succeeds(&["upgrade", "consent", "--dir", member]);
         self.wait_for_log(member, "the ledger has been upgraded to format 7");
     }
 }
@@ -82,10 +81,7 @@ fn a_copy_without_a_key_that_had_its_rows_in_a_child_table_continues() {
     let Some(mut rig) = destination_of(&["alice"]) else {
         return;
     };
-    let mut keyless = schema(&[("line", "text")]);
-    keyless["format"] = json!(2);
-    keyless["key"] = json!("");
-    keyless["key_columns"] = json!([]);
+    let keyless = keyless_schema("line");
     let line = |number: u32| put(&format!("table/log/{number}"), json!({"line": "x"}));
     rig.create_space("alice");
     rig.writes("alice", &[put("schema/log", keyless), line(1)]);
@@ -145,8 +141,10 @@ fn copies_and_positions_of_the_first_release_continue() {
     );
 
     // A dump does not contain the replication slot.
-    rig.share(&["--tables", "item", "--again"]);
-    assert_says(&rig.stopped("share"), "consortium upgrade consent");
+    rig.share_stops(
+        &["--tables", "item", "--again"],
+        "consortium upgrade consent",
+    );
     rig.upgrade_ledger("alice");
     rig.alter("ALTER TABLE item ADD margin text DEFAULT 'secret'");
     rig.share(&["--tables", "item", "--again"]);

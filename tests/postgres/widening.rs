@@ -15,6 +15,16 @@ const FOR_BOB: [&str; 4] = [
 ];
 const COPY: &str = "alice_for_bob.deal";
 
+/// Shares the deals with the options [`FOR_BOB`], and waits for the copy.
+fn shared_for_bob() -> Option<Rig> {
+    let mut rig = pair()?;
+    rig.alter(DEALS);
+    rig.apply(&[]);
+    rig.share(&FOR_BOB);
+    rig.copy_is(COPY, "(1,10)");
+    Some(rig)
+}
+
 impl Rig {
     /// Starts `share`, which must stop and list `addition`. Returns the option that confirms it.
     pub(crate) fn asks(&mut self, arguments: &[&str], addition: &str) -> String {
@@ -53,11 +63,9 @@ impl Rig {
 #[test]
 #[ignore = "long: further starts that could disclose data"]
 fn recovery_keeps_the_selection_or_stops() {
-    let Some(mut rig) = pair() else { return };
-    rig.alter(DEALS);
-    rig.apply(&[]);
-    rig.share(&FOR_BOB);
-    rig.copy_is(COPY, "(1,10)");
+    let Some(mut rig) = shared_for_bob() else {
+        return;
+    };
     rig.kill("share");
     rig.alter(
         "ALTER TABLE deal RENAME price TO list; ALTER TABLE deal RENAME cost TO price;
@@ -100,11 +108,9 @@ fn recovery_keeps_the_selection_or_stops() {
 
 #[test]
 fn wider_options_and_other_readers_need_a_confirmation() {
-    let Some(mut rig) = pair() else { return };
-    rig.alter(DEALS);
-    rig.apply(&[]);
-    rig.share(&FOR_BOB);
-    rig.copy_is(COPY, "(1,10)");
+    let Some(mut rig) = shared_for_bob() else {
+        return;
+    };
     let [tables, bob, rows, columns] = FOR_BOB;
     for (arguments, addition) in [
         (&[tables][..], "all members could get"),
@@ -177,11 +183,9 @@ fn sharing_that_has_ended_is_confirmed_again_but_a_restart_is_not() {
 #[test]
 #[ignore = "long: further starts that could disclose data"]
 fn each_restriction_of_another_audience_follows_a_renamed_table() {
-    let Some(mut rig) = pair() else { return };
-    rig.alter(DEALS);
-    rig.apply(&[]);
-    rig.share(&FOR_BOB);
-    rig.copy_is(COPY, "(1,10)");
+    let Some(mut rig) = shared_for_bob() else {
+        return;
+    };
     let is_protected = |rig: &mut Rig, tables: &str| {
         let [_, bob, rows, _] = FOR_BOB;
         rig.asks(&[tables], "alice/bob gets only some rows");

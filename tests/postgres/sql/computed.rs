@@ -42,8 +42,7 @@ fn requests_get_their_figures_and_keys_in_order() {
     let Some(mut rig) = with_rulebook(RULEBOOK) else {
         return;
     };
-    rig.apply(&["--outbox", "--rulebook"]);
-    rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox", "--rulebook"]);
 
     rig.local(
         r#"BEGIN;

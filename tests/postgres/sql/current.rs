@@ -27,8 +27,7 @@ impl Rig {
 
     #[track_caller]
     pub(crate) fn query_fails(&self, query: &str, error: &str) {
-        let said = self.bob.try_sql("bob", &format!("{STRICT} {query}"));
-        assert_says(&said.expect_err(query), &format!("ERROR:  {error}"));
+        self.rejects(&format!("{STRICT} {query}"), &format!("ERROR:  {error}"));
     }
 
     /// Writes the same amount to the space and to the shared table.
@@ -73,8 +72,7 @@ fn a_query_is_refused_unless_its_table_is_current() {
     rig.bills(1, 700);
 
     let options = ["--spaces=t/", "--outbox"];
-    rig.apply(&options);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&options);
     rig.copy_becomes("alice.invoice", "current");
     rig.local(
         "CREATE VIEW own_view AS SELECT (SELECT sum(value::int) FROM ledger.t) + sum(cents)
@@ -128,8 +126,7 @@ fn a_sum_is_refused_if_its_table_lacks_a_closed_record_or_a_rejected_value() {
     let Some(mut rig) = super::with_rulebook(rulebook) else {
         return;
     };
-    rig.apply(&["--rulebook"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--rulebook"]);
     for (key, cents) in [("2026/1", 700), ("2027/1", 40)] {
         rig.cli(&format!(r#"submit put invoices/{key} {{"cents":{cents}}}"#));
     }

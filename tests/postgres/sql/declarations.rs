@@ -40,8 +40,7 @@ fn a_request_publishes_nothing_undeclared_and_undoes_no_erasure() {
         return;
     };
     rig.cli("client add erp --as bob");
-    rig.apply(&["--outbox", "--rulebook", "--writes-under=*"]);
-    rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox", "--rulebook", "--writes-under=*"]);
 
     undeclared_values_are_refused(&mut rig);
     for key in ERASABLE_KEYS {

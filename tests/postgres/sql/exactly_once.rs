@@ -4,7 +4,7 @@ use consortium::api::ProblemCode;
 use serde_json::Value;
 
 use super::withholder::Withholder;
-use super::{SHORT_EXPIRY, solo};
+use super::{SHORT_EXPIRY, solo, solo_with};
 use crate::postgres::run;
 use crate::{Rig, assert_says};
 
@@ -44,11 +44,11 @@ impl Rig {
 
 #[test]
 fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
     rig.cli("space create people/ --writers bob --forgettable");
-    let member = Withholder::new(&rig.bob_url());
+    let member = Withholder::new(&rig.url_of("bob"));
     member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('kept', 't/kept', '1')");
@@ -81,7 +81,7 @@ fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes()
 
 #[test]
 fn another_write_of_the_key_whose_number_looks_like_a_request_is_not_pending() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create people/ --writers bob --forgettable");
@@ -109,10 +109,10 @@ fn another_write_of_the_key_whose_number_looks_like_a_request_is_not_pending() {
 
 #[test]
 fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
-    let member = Withholder::new(&rig.bob_url());
+    let member = Withholder::new(&rig.url_of("bob"));
     member.withhold("t/lie", 422, ProblemCode::Invalid);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('a', 't/a', '1'), ledger.put('lie', 't/lie', '1')");
@@ -158,10 +158,10 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
 
 #[test]
 fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
-    let member = Withholder::new(&rig.bob_url());
+    let member = Withholder::new(&rig.url_of("bob"));
     member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     rig.local("SELECT ledger.put('kept', 't/kept', '1')");
@@ -181,10 +181,10 @@ fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
 #[test]
 #[ignore = "long: further combinations of faults"]
 fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
-    let member = Withholder::new(&rig.bob_url());
+    let member = Withholder::new(&rig.url_of("bob"));
     member.withhold("t/lost", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "erp");
     let request = "SELECT ledger.put('lost', 't/lost', '1')";
@@ -204,7 +204,7 @@ fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
 
 #[test]
 fn a_backup_from_before_a_change_of_key_repeats_nothing_that_the_new_key_has_signed() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
     rig.outbox(&["--key=erp"]);
@@ -213,7 +213,7 @@ fn a_backup_from_before_a_change_of_key_repeats_nothing_that_the_new_key_has_sig
     rig.copy_database("bob", "backup");
 
     // The backup lacks the new key, a request that it executes, and one that a member holds back.
-    let member = Withholder::new(&rig.bob_url());
+    let member = Withholder::new(&rig.url_of("bob"));
     member.withhold("t/kept", 503, ProblemCode::NotReady);
     rig.outbox_through(&member, "shop");
     let lost = "SELECT ledger.put('lost', 't/lost', '1')";
@@ -240,7 +240,7 @@ fn a_backup_from_before_a_change_of_key_repeats_nothing_that_the_new_key_has_sig
 #[test]
 #[ignore = "long: further combinations of faults"]
 fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
-    let Some(mut rig) = solo(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
         return;
     };
 
@@ -280,7 +280,7 @@ fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
 #[test]
 #[ignore = "long: further combinations of faults"]
 fn two_processes_send_each_request_once_and_a_deleted_id_can_be_used_again() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
     let url = rig.bob.url("bob");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{SHORT_EXPIRY, solo};
+use super::{SHORT_EXPIRY, solo_with};
 use crate::Rig;
 use crate::postgres::run;
 
@@ -45,24 +45,21 @@ impl Rig {
     /// Starts bob's member, and waits until it orders transactions.
     fn start_bob(&mut self) {
         self.start("bob", &["start", "--dir=bob"]);
-        self.until("a member that orders", |rig| {
-            let put = [
-                "submit",
-                "--dir=bob",
-                "--as=bob",
-                "put",
-                "ready/1",
-                r#"{"n":1}"#,
-            ];
-            run(&mut rig.command(&put)).is_ok()
-        });
+        self.succeeds(&[
+            "submit",
+            "--dir=bob",
+            "--as=bob",
+            "put",
+            "ready/1",
+            r#"{"n":1}"#,
+        ]);
     }
 }
 
 #[test]
 #[ignore = "long: it waits until events are pruned"]
 fn a_history_that_is_added_later_or_misses_events_gets_all_retained_versions() {
-    let Some(mut rig) = solo(&["--checkpoint-blocks=8"], 100_000) else {
+    let Some(mut rig) = solo_with(&["--checkpoint-blocks=8"], 100_000) else {
         return;
     };
     rig.cli("space create u/ --writers bob --keep-versions 2");
@@ -96,7 +93,7 @@ fn a_history_that_is_added_later_or_misses_events_gets_all_retained_versions() {
 #[test]
 fn the_history_keeps_its_order_across_a_restore_and_marks_what_was_lost() {
     // The successor gives `apply` a new key, so the outbox has to pass a whole window.
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
     let options = [

@@ -33,7 +33,12 @@ use super::{Rig, destination};
 const SHORT_EXPIRY: u32 = 20;
 
 /// Starts a ledger of bob alone with the space `t/`, and with the clients `erp` and `shop`.
-fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
+fn solo() -> Option<Rig> {
+    solo_with(&[], 100_000)
+}
+
+/// Like [`solo`], with these options of `dev` and this lifetime of a signature.
+fn solo_with(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
     let mut rig = destination()?;
     rig.done(&[&["dev", "--no-start", "--names=bob", "--dir=."], init].concat());
     for file in ["genesis.json", "bob/genesis.json"] {
@@ -43,9 +48,7 @@ fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
         fs::write(rig.path(file), genesis.to_string()).expect("written");
     }
     rig.start("bob", &["start", "--dir=bob"]);
-    rig.until("a member that orders", |rig| {
-        run(&mut rig.command(&["submit", "--dir=bob", "put", "ready", "1"])).is_ok()
-    });
+    rig.succeeds(&["submit", "--dir=bob", "put", "ready", "1"]);
     rig.cli("space create t/ --writers bob");
     for client in ["erp", "shop"] {
         rig.cli(&format!("client add {client} --as bob"));
@@ -96,13 +99,6 @@ impl Rig {
         self.done(&args)
     }
 
-    fn bob_url(&self) -> String {
-        let settings = fs::read_to_string(self.path("bob/member.toml")).expect("a member");
-        let settings: toml::Table = settings.parse().expect("valid settings");
-        let address = settings["listen_api"].as_str().expect("an address");
-        format!("http://{address}")
-    }
-
     /// Waits until `query` has the one value `want`.
     fn shows(&mut self, query: &str, want: &str) {
         // All polls use one session, because starting one costs far more than the query.
@@ -140,9 +136,12 @@ impl Rig {
     }
 
     fn warns(&mut self, text: &str) {
-        self.until(text, |rig| {
-            let output = rig.command(&["status", "--check", "--dir=bob"]).output();
-            String::from_utf8_lossy(&output.expect("it runs").stdout).contains(text)
-        });
+        self.check_says("bob", text);
+    }
+
+    /// Starts `apply`, and waits until it has loaded the tables of all its spaces.
+    fn apply_until_current(&mut self, options: &[&str]) {
+        self.apply(options);
+        self.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
     }
 }

@@ -32,7 +32,7 @@ impl Rig {
 
 #[test]
 fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_statement() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create u/ --writers bob");
@@ -100,7 +100,7 @@ fn an_object_that_fails_pauses_only_its_table_and_no_stranger_captures_a_stateme
 #[test]
 #[ignore = "long: further objects of the application"]
 fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     // The first and the last key are on different pages of a listing.
@@ -144,7 +144,7 @@ fn rows_exchange_their_values_under_a_unique_index_in_events_and_in_a_reload() {
 #[test]
 #[ignore = "long: further objects of the application"]
 fn rows_of_a_shared_table_exchange_their_values_under_an_index_with_a_function() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let row = |id: &str, slot: &str| put(&format!("table/t/{id}"), json!({"id": id, "slot": slot}));
@@ -155,7 +155,7 @@ fn rows_of_a_shared_table_exchange_their_values_under_an_index_with_a_function()
         &[put("schema/t", definition), row("a", "1"), row("b", "2")],
     );
     let url = rig.bob.url("bob");
-    let access = ["--api", &rig.bob_url(), "--genesis=genesis.json"];
+    let access = ["--api", &rig.url_of("bob"), "--genesis=genesis.json"];
     rig.start("apply", &[&["apply", &url], &access[..]].concat());
     rig.copy_is("bob.t", "(a,1)(b,2)");
 

@@ -51,6 +51,13 @@ pub(super) fn has_text(dir: &Path, text: &str) -> bool {
     })
 }
 
+/// Starts a ledger whose invoices have the private fields.
+fn with_private_fields() -> Option<Rig> {
+    let rig = destination_of(&["alice", "bob"])?;
+    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
+    Some(rig)
+}
+
 impl Rig {
     fn agree_on(&self, rulebook: &str) {
         fs::write(self.path("rulebook.toml"), rulebook).expect("the file is written");
@@ -143,12 +150,10 @@ fn a_table_has_the_private_fields_that_its_key_may_read_and_gains_those_of_a_gra
 
 #[test]
 fn a_query_fails_exactly_if_it_reads_a_missing_value() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
-    rig.apply(&["--rulebook"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--rulebook"]);
 
     // The first is in breach, the second has a withheld contact, and the third is alice's own.
     let own = r#"{"seller":"bob","buyer":"bob","status":"due","total":73}"#;
@@ -187,13 +192,11 @@ fn a_query_fails_exactly_if_it_reads_a_missing_value() {
 
 #[test]
 fn a_record_in_breach_has_no_value_until_its_correction() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
     let options = ["--outbox", "--history"];
-    rig.apply(&options);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&options);
 
     // Alice cannot read this total, so her client cannot notice that she breaks a rule.
     let own = r#"{"seller":"bob","buyer":"bob","status":"due","total":73}"#;
@@ -264,12 +267,10 @@ fn a_record_in_breach_has_no_value_until_its_correction() {
 #[test]
 #[ignore = "long: further cases of private fields"]
 fn an_error_of_the_application_shows_no_private_value_outside_its_database() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
-    rig.apply(&["--rulebook"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--rulebook"]);
     rig.local(
         "CREATE FUNCTION book() RETURNS trigger LANGUAGE plpgsql
             AS $$BEGIN RAISE 'booked at %', OLD.total USING ERRCODE = '23514'; END$$;
@@ -296,8 +297,7 @@ fn a_write_for_a_person_is_the_same_row_whether_it_is_followed_or_loaded() {
     };
     rig.agree_on(RULEBOOK);
     rig.cli("client add desk --as bob");
-    rig.apply(&["--rulebook"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--rulebook"]);
 
     let put = json!({"put": {"key": "invoices/1", "value": invoice("bob", "")}});
     let write = json!({"transact": {"if": [{"absent": {"key": "_by/clerk"}}], "do": [put]}});
@@ -309,10 +309,9 @@ fn a_write_for_a_person_is_the_same_row_whether_it_is_followed_or_loaded() {
 
 #[test]
 fn erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
     let write = |rig: &Rig, number: u32, name: &str| {
         let value = invoice("bob", &format!(r#","total":5,"contact":"{name}""#));
         rig.alice(&format!("submit put invoices/{number} {value}"));
@@ -363,8 +362,7 @@ fn erasable_fields_need_the_option_and_are_erased_from_the_table_and_its_history
             jsonb_build_object('put', jsonb_build_object('key', key, 'value', value)))))",
     ] {
         let query = format!("SELECT ledger.{call} FROM ledger.invoices");
-        let refused = rig.bob.try_sql("bob", &query).expect_err(call);
-        assert_says(&refused, "lacks the field 'contact'");
+        rig.rejects(&query, "lacks the field 'contact'");
     }
 }
 
@@ -400,10 +398,9 @@ fn an_erasable_field_stays_in_its_row_after_the_rulebook_has_renamed_it() {
 #[test]
 #[ignore = "long: further cases of private fields"]
 fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
     rig.apply(&["--rulebook", "--history", "--forgettable"]);
     let value = invoice("bob", r#","total":5,"contact":"Ada""#);
     rig.alice(&format!("submit put invoices/old/1 {value}"));
@@ -454,15 +451,13 @@ fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
 #[test]
 #[ignore = "long: further cases of private fields"]
 fn an_erasure_marks_no_row_and_a_request_waits_for_a_partners_new_key() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
     rig.cli("client add erp --as bob");
     rig.cli("client readers --add erp --as bob");
     rig.cli("client add shop --as bob");
-    rig.apply(&["--outbox", "--rulebook", "--forgettable", "--key=erp"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox", "--rulebook", "--forgettable", "--key=erp"]);
 
     let with_total = |total: u32| invoice("bob", &format!(r#","total":{total},"contact":"Ada""#));
     for total in [1, 2] {
@@ -511,13 +506,11 @@ fn a_request_waits_for_a_partners_new_key(rig: &mut Rig, record: &str) {
 
 #[test]
 fn the_outbox_writes_whole_records_and_no_mistake_publishes_a_private_field() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
     let options = ["--outbox", "--rulebook", "--history", "--forgettable"];
-    rig.apply(&[&options[..], &["--writes-under=*"]].concat());
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&[&options[..], &["--writes-under=*"]].concat());
 
     let whole = invoice("bob", r#","total":7770001,"contact":"hush-1""#);
     let changed = invoice("bob", r#","total":7770004,"contact":"hush-2""#);
@@ -600,8 +593,7 @@ fn an_erasure_that_leaves_versions_of_other_companies_says_so() {
         let value = invoice(buyer, r#","contact":"Ada""#);
         rig.alice(&format!("submit put invoices/1 {value}"));
     }
-    rig.apply(&["--outbox"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox"]);
     rig.shows("SELECT buyer FROM ledger.invoices", "bob");
 
     rig.local("SELECT ledger.forget('a', 'invoices/1')");
@@ -617,12 +609,10 @@ fn an_erasure_that_leaves_versions_of_other_companies_says_so() {
 #[test]
 #[ignore = "long: further cases of private fields"]
 fn a_record_with_private_fields_is_written_once_although_apply_is_killed() {
-    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+    let Some(mut rig) = with_private_fields() else {
         return;
     };
-    rig.agree_on(&[RULEBOOK, PRIVATE].concat());
-    rig.apply(&["--outbox", "--history", "--forgettable"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox", "--history", "--forgettable"]);
 
     let first = invoice("bob", r#","total":1,"contact":"first""#);
     rig.local(&format!(

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::solo;
+use super::{solo, solo_with};
 use crate::postgres::run;
 use crate::{Rig, assert_says, program};
 
@@ -38,7 +38,7 @@ impl Rig {
 
 #[test]
 fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let deep = "[".repeat(20_000);
@@ -76,8 +76,7 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
     rig.apply(&["--spaces=t/", "--again", "--history"]);
     rig.shows("SELECT count(*) FROM ledger.history", "1107");
     rig.passes_check();
-    let write = rig.bob.try_sql("bob", "DELETE FROM ledger.t");
-    assert_says(&write.expect_err("the table is read-only"), "read-only");
+    rig.rejects("DELETE FROM ledger.t", "read-only");
 
     rig.local("CREATE INDEX ON ledger.\"t/rows\" (((value ->> 'n')::int))");
     rig.put_all(&hostile);
@@ -113,7 +112,7 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
 #[test]
 #[ignore = "long: it closes and removes a space"]
 fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.apply(&["--spaces=t/,u/", "--history"]);
@@ -156,7 +155,7 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
 #[test]
 #[ignore = "long: further changes of a space"]
 fn a_space_that_is_replaced_while_apply_is_down_is_not_followed() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create p/ --writers bob --forgettable");
@@ -192,7 +191,7 @@ fn a_space_that_is_replaced_while_apply_is_down_is_not_followed() {
 #[test]
 #[ignore = "long: further changes of a space"]
 fn a_reader_that_is_added_later_sees_hidden_names_and_their_deletion() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create _private/bob/s/ --writers bob --readers bob --hide-keys");
@@ -214,7 +213,7 @@ fn a_reader_that_is_added_later_sees_hidden_names_and_their_deletion() {
 
 #[test]
 fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
-    let Some(mut rig) = solo(&["--checkpoint-blocks=8"], 100_000) else {
+    let Some(mut rig) = solo_with(&["--checkpoint-blocks=8"], 100_000) else {
         return;
     };
     rig.cli("space create p/ --writers bob --forgettable");
@@ -271,11 +270,10 @@ fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
 #[test]
 #[ignore = "long: further changes of a space"]
 fn a_check_finds_agreements_that_were_changed_locally() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
-    rig.apply(&["--outbox", "--spaces=t/"]);
-    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.apply_until_current(&["--outbox", "--spaces=t/"]);
     rig.local(
         "SELECT ledger.propose(n, '{bob/shop}', 't/' || n, '1') FROM generate_series(1, 9) n",
     );

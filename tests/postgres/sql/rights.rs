@@ -10,19 +10,17 @@ const ROLES: &str = "CREATE ROLE erp; CREATE ROLE reports;
 
 impl Rig {
     fn refuses(&self, role: &str, statement: &str, why: &str) {
-        let script = format!("SET ROLE {role}; {statement}");
-        assert_says(&self.bob.try_sql("bob", &script).expect_err(&script), why);
+        self.rejects(&format!("SET ROLE {role}; {statement}"), why);
     }
 }
 
 #[test]
 fn only_intended_roles_write_whatever_postgresql_grants() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.local(ROLES);
-    rig.apply(&OPTIONS);
-    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.apply_until_current(&OPTIONS);
     rig.local(
         "GRANT USAGE ON SCHEMA ledger TO erp, reports;
         GRANT EXECUTE ON FUNCTION ledger.put(text, text, text) TO erp;
@@ -104,12 +102,11 @@ fn only_intended_roles_write_whatever_postgresql_grants() {
 
 #[test]
 fn an_outbox_of_release_0_4_keeps_its_grants_and_requests_and_only_warns() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.local(ROLES);
-    rig.apply(&OPTIONS);
-    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.apply_until_current(&OPTIONS);
     rig.kill("apply");
 
     let earlier = include_str!("../../compatibility/outbox-0.4.0.sql");
@@ -140,7 +137,7 @@ fn an_outbox_of_release_0_4_keeps_its_grants_and_requests_and_only_warns() {
 #[test]
 #[ignore = "long: further attempts to change the order"]
 fn neither_setval_nor_a_slow_clock_changes_the_order_of_requests_or_the_history() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let options = ["--outbox", "--spaces=t/", "--history"];

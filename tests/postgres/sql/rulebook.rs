@@ -1,13 +1,9 @@
 //! The tables that a rulebook declares, and what its later versions do to them.
 
 use std::fs;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium::api::Wait;
 use consortium::application::records::{Declarations, Operation, RulebookProposal};
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use serde_json::json;
 
 use super::solo;
@@ -35,33 +31,19 @@ impl Rig {
 
     /// Puts `text` into effect after the version `replaced`, without parsing it.
     fn declare_unchecked(&self, replaced: u64, text: &str) {
-        let genesis = fs::read_to_string(self.path("genesis.json")).expect("a genesis file");
-        let genesis = Genesis::from_json(&genesis).expect("a valid genesis file");
-        let rules = TrustRoot::of(&genesis).expect("rules");
-        let key = consortium_datadir::keys::identity(&self.path("bob")).expect("his key");
         let basis = RulebookProposal::basis_of(replaced, []);
         let mut proposal = RulebookProposal::new(basis, text.into(), Vec::new());
         proposal.declarations = Some(Declarations::new(Vec::<(Bytes, Vec<String>)>::new()));
         let proposal = Operation::ProposeRulebook(proposal.into()).to_bytes();
 
-        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        runtime.block_on(async {
-            let doors = Arc::new(HttpTransport(vec![
-                Api::new(&self.bob_url()).expect("an address"),
-            ]));
-            let client = Client::new(doors, rules, &genesis.parameters, key, Options::default());
-            let submit = async |operation: Vec<u8>| {
-                let submitted = client.submit(operation.into(), Wait::Durable).await;
-                let result = submitted.expect("it is submitted").result;
-                result.expect("a result").value
-            };
-            let id = submit(proposal.expect("a valid operation")).await;
+        let id = self
+            .submit_unchecked("bob", proposal.expect("a valid operation"))
+            .value;
 
-            // An approval has its tag, the proposer's name, the id, a flag and no secrets.
-            let approval = hex::decode(format!("3b03{}{id}0100", hex::encode("bob")));
-            let result = submit(approval.expect("the id is in hex")).await;
-            assert_says(&result, "in effect");
-        });
+        // An approval has its tag, the proposer's name, the id, a flag and no secrets.
+        let approval = hex::decode(format!("3b03{}{id}0100", hex::encode("bob")));
+        let result = self.submit_unchecked("bob", approval.expect("the id is in hex"));
+        assert_says(&result.value, "in effect");
     }
 
     /// Waits until `table` has these columns after those that every table has.
@@ -77,7 +59,7 @@ impl Rig {
 
 #[test]
 fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let packs = |fields: &str| [space("packs", "", &format!("holder = 'member'\n{fields}"))];
@@ -86,8 +68,7 @@ fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
     rig.apply(&["--outbox", "--history"]);
     let holders = "SELECT holder, count(*) FROM ledger.packs GROUP BY 1";
     rig.shows(holders, "bob|1");
-    let mistyped = rig.bob.try_sql("bob", "SELECT ledger.put(1, 't/a', '1')");
-    assert_says(&mistyped.expect_err("no table"), "outside the spaces");
+    rig.rejects("SELECT ledger.put(1, 't/a', '1')", "outside the spaces");
 
     rig.local(
         "CREATE VIEW lots AS SELECT key, lot, note FROM ledger.packs;
@@ -152,7 +133,7 @@ fn columns_follow_the_rulebook_without_breaking_the_objects_that_read_them() {
 #[test]
 #[ignore = "long: further changes of a rulebook"]
 fn typed_columns_survive_any_confidential_value_and_are_erased_with_it() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let fields = "order = 'text'\ntime = 'time'\ntime_ = 'integer'\nxmin = 'boolean'
@@ -240,15 +221,13 @@ fn typed_columns_survive_any_confidential_value_and_are_erased_with_it() {
     rig.cli("forget people/1");
     rig.shows(names, "|the value was forgotten");
     let url = rig.bob.url("bob");
-    rig.until("a check without differences", |rig| {
-        run(&mut rig.command(&["apply", &url, "--dir=bob", "--key=erp", "--check"])).is_ok()
-    });
+    rig.succeeds(&["apply", &url, "--dir=bob", "--key=erp", "--check"]);
 }
 
 #[test]
 #[ignore = "long: further changes of a rulebook"]
 fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let numbers = |name: &str, settings: &str| space(name, settings, "n = 'integer'");
@@ -282,8 +261,7 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
         "history_|the rulebook no longer declares history/",
     );
     let put = "SELECT ledger.put(3, 'history/7', '{}')";
-    let refused = rig.bob.try_sql("bob", put).expect_err("it is undeclared");
-    assert_says(&refused, "outside the spaces");
+    rig.rejects(put, "outside the spaces");
 
     // A later release may write a rulebook that this one cannot parse.
     rig.declare_unchecked(2, "future = true");
@@ -302,7 +280,7 @@ fn a_table_keeps_its_space_when_the_rulebook_renames_or_replaces_it() {
 #[test]
 #[ignore = "long: further changes of a rulebook"]
 fn the_outbox_leaves_the_prefix_of_a_space_that_has_become_confidential() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.declare(&[space("a", "", "time = 'text'")]);
@@ -325,7 +303,7 @@ fn the_outbox_leaves_the_prefix_of_a_space_that_has_become_confidential() {
 #[test]
 #[ignore = "long: further changes of a rulebook"]
 fn a_table_that_is_newer_than_the_restored_state_is_reloaded_under_its_name() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.declare(&[space("a", "", "n = 'integer'")]);
@@ -346,7 +324,7 @@ fn a_table_that_is_newer_than_the_restored_state_is_reloaded_under_its_name() {
 #[test]
 #[ignore = "long: further changes of a rulebook"]
 fn a_rulebook_changes_nothing_for_a_job_that_names_its_spaces_or_has_none() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.bob.sql("postgres", "CREATE DATABASE shared");
@@ -361,8 +339,7 @@ fn a_rulebook_changes_nothing_for_a_job_that_names_its_spaces_or_has_none() {
     rig.shows(both, "2");
     rig.shows(STATES, "t|current\nu|current");
     rig.has_typed_columns("t", "");
-    let outside = rig.bob.try_sql("bob", "SELECT ledger.put(3, 'v/1', '1')");
-    assert_says(&outside.expect_err("not named"), "outside the spaces");
+    rig.rejects("SELECT ledger.put(3, 'v/1', '1')", "outside the spaces");
 
     rig.start("shared", &["apply", &shared, "--dir=bob", "--again"]);
     rig.wait_for_log("shared", "applies the shared tables");

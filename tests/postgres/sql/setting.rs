@@ -2,13 +2,13 @@
 
 use consortium_testing::tiered;
 
+use super::private_fields::has_text;
 use super::rulebook::space;
 use super::solo;
-use crate::assert_says;
 
 #[test]
 fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create people/ --writers bob --forgettable");
@@ -18,8 +18,7 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
         rig.cli(&format!(r#"submit put {key} {{"z":1.10,"n":0}}"#));
     }
     let spaces = "--spaces=t/,people/,_private/bob/s/,_private/bob/e/";
-    rig.apply(&["--outbox", "--history", spaces]);
-    rig.shows("SELECT DISTINCT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox", "--history", spaces]);
 
     rig.local("CREATE ROLE app; GRANT USAGE ON SCHEMA ledger TO app");
     for (call, why) in [
@@ -41,7 +40,7 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
         ),
         ("SELECT ledger.set(0, 't/a', NULL)", "is null"),
     ] {
-        assert_says(&rig.bob.try_sql("bob", call).expect_err(call), why);
+        rig.rejects(call, why);
     }
 
     rig.local(
@@ -79,11 +78,7 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
 
     let kept = "SELECT count(*) FROM consortium.requests r WHERE r::text ~ 'secret|hidden'";
     assert_eq!(rig.local(kept), "0");
-    let mut log = Vec::new();
-    for file in std::fs::read_dir(rig.path("bob/data/log")).expect("the member's log") {
-        log.extend(std::fs::read(file.expect("a file").path()).unwrap_or_default());
-    }
-    let has = |text: &str| memchr::memmem::find(&log, text.as_bytes()).is_some();
+    let has = |text: &str| has_text(&rig.path("bob/data/log"), text);
     assert!(has("2.50"), "the log has the public fields");
     assert!(!has("secret"));
     assert!(!has("hidden"));
@@ -92,13 +87,12 @@ fn set_changes_only_its_fields_and_never_shows_confidential_ones_to_the_members(
 #[test]
 #[ignore = "long: a hand-over of many records"]
 fn one_statement_proposes_a_hand_over_and_its_terms_show_every_record() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let count = tiered(300, 5000);
     rig.declare(&[space("packs", "", "holder = 'text'")]);
-    rig.apply(&["--outbox", "--key=erp", "--history"]);
-    rig.shows("SELECT state FROM ledger.spaces", "current");
+    rig.apply_until_current(&["--outbox", "--key=erp", "--history"]);
     rig.local(&format!(
         r#"SELECT ledger.put(n, 'packs/' || n, '{{"holder": "maker"}}')
         FROM generate_series(1, {count}) n"#

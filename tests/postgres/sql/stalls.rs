@@ -7,7 +7,7 @@ use consortium_api::JobReport;
 use consortium_testing::until_within;
 use serde_json::Value;
 
-use super::{Rig, SHORT_EXPIRY, Session, solo};
+use super::{Rig, SHORT_EXPIRY, Session, solo_with};
 
 const LOCK: &str = "BEGIN; LOCK consortium.position IN EXCLUSIVE MODE";
 
@@ -42,11 +42,11 @@ fn restart(rig: &mut Rig, database: &str) {
 
 #[test]
 fn a_stall_of_a_remote_job_outlasts_its_reconnections_and_its_restart() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
     let url = rig.bob.url("bob");
-    let api = format!("--api={}", rig.bob_url());
+    let api = format!("--api={}", rig.url_of("bob"));
     rig.start(
         "bob-apply",
         &[
@@ -76,7 +76,7 @@ fn a_stall_of_a_remote_job_outlasts_its_reconnections_and_its_restart() {
 #[test]
 #[ignore = "long: a stall causes a warning only after two minutes"]
 fn a_lock_a_revoked_right_and_a_blocked_outbox_cause_warnings_on_an_idle_ledger() {
-    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+    let Some(mut rig) = solo_with(&[], SHORT_EXPIRY) else {
         return;
     };
     let jobs = [

@@ -6,7 +6,7 @@ use crate::postgres::run;
 
 #[test]
 fn a_request_waits_for_a_blocked_space_and_holds_back_only_its_own_keys() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create _private/bob/s/ --writers bob --readers bob/shop");

@@ -7,7 +7,7 @@ use crate::{assert_says, destination};
 
 #[test]
 fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     // `apply` needs no more than this, and only a role that was allowed to can make requests.
@@ -24,8 +24,7 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
     rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
     rig.local("GRANT USAGE ON SCHEMA ledger TO app");
     let as_app = "SET ROLE app; SELECT ledger.put('a', 't/a', '1')";
-    let denied = rig.bob.try_sql("bob", as_app).expect_err("no grant");
-    assert_says(&denied, "permission denied for function put");
+    rig.rejects(as_app, "permission denied for function put");
     rig.local("GRANT EXECUTE ON FUNCTION ledger.put(text, text, text) TO app");
     rig.local(as_app);
 
@@ -51,8 +50,7 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
         rig.local("SELECT key, value FROM ledger.t"),
         r#"t/f|{"n": 1.10}"#
     );
-    let reused = rig.bob.try_sql("bob", "SELECT ledger.put('a', 't/a', '9')");
-    assert_says(&reused.expect_err("another request"), "is in use");
+    rig.rejects("SELECT ledger.put('a', 't/a', '9')", "is in use");
 
     let id = rig.local("SELECT message FROM ledger.outbox WHERE id = 'j'");
     rig.cli(&format!("agreement accept {id} --key shop"));
@@ -84,20 +82,18 @@ fn a_request_waits_until_an_old_ledger_has_been_upgraded() {
 
 #[test]
 fn json_is_compared_as_values_and_terms_are_shown_as_rows() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     rig.cli("space create people/ --writers bob --forgettable");
     rig.cli(r#"submit put t/a {"b":1.0,"a":[2]}"#);
-    rig.apply(&["--outbox", "--spaces=t/", "--writes-under=people/"]);
-    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.apply_until_current(&["--outbox", "--spaces=t/", "--writes-under=people/"]);
 
     for mistyped in [
         "ledger.put('x', 'tt/a', '1')",
         r#"ledger.transact('x', '{"do": [{"del": {"key": "t/a"}}, {"del": {"key": "u/a"}}]}')"#,
     ] {
-        let refused = rig.bob.try_sql("bob", &format!("SELECT {mistyped}"));
-        assert_says(&refused.expect_err(mistyped), "outside the spaces");
+        rig.rejects(&format!("SELECT {mistyped}"), "outside the spaces");
     }
 
     rig.local(
@@ -139,12 +135,11 @@ fn json_is_compared_as_values_and_terms_are_shown_as_rows() {
 
 #[test]
 fn a_restart_without_the_earlier_options_warns_and_loses_nothing() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let options = ["--key=erp", "--outbox", "--spaces=t/"];
-    rig.apply(&options);
-    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    rig.apply_until_current(&options);
 
     rig.apply(&options[..1]);
     rig.wait_for_log("apply", "applies the shared tables");
@@ -166,7 +161,7 @@ fn a_restart_without_the_earlier_options_warns_and_loses_nothing() {
 
 #[test]
 fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_uploaded() {
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
     let readers = "--writers bob --readers bob/erp,bob/shop";

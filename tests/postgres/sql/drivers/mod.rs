@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use super::solo;
-use crate::jdbc::{DRIVER, listen_on_tcp};
+use crate::connecting::listen_on_tcp;
+use crate::jdbc::DRIVER;
 use crate::postgres::run;
 
 const PYTHON: &str = concat!(
@@ -19,12 +20,11 @@ fn psycopg_sqlalchemy_django_and_jdbc_make_requests_with_their_own_types() {
     if !Path::new(DRIVER).exists() || !Path::new(PYTHON).exists() {
         return consortium_testing::skip("the drivers of PostgreSQL are not installed");
     }
-    let Some(mut rig) = solo(&[], 100_000) else {
+    let Some(mut rig) = solo() else {
         return;
     };
-    let port = listen_on_tcp(&mut rig);
-    rig.apply(&["--outbox", "--spaces=t/"]);
-    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+    let port = listen_on_tcp(&mut rig.bob);
+    rig.apply_until_current(&["--outbox", "--spaces=t/"]);
 
     let mut python = Command::new(PYTHON);
     python.args(["-B", &format!("{PROGRAMS}/drivers.py")]);
