@@ -35,7 +35,7 @@ impl<'a> Connections<'a> {
     pub(crate) fn of(common: &'a Common) -> Result<Self, Failure> {
         let path = common.credentials.as_ref();
         let file = reading(path, || path.map(CredentialsFile::read));
-        let next = "correct the file; docs/reference/command-line.md describes its format";
+        let next = "correct the file; docs/operate/access.md#tokens describes its format";
         let file = file
             .transpose()
             .map_err(|error| Failure::usage(ErrorName::InvalidCredentials, error, next))?;

@@ -13,7 +13,7 @@ pub struct Common {
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
     #[arg(value_parser = lists::item::<String>)]
     pub api: Vec<String>,
-    /// Additional CA certificates (PEM or DER) to trust for https:// addresses.
+    /// Additional CA certificates (PEM) to trust for https:// addresses.
     #[arg(long, global = true, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// JSON file with the address, token and certificates of each member.

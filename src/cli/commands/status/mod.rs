@@ -58,7 +58,7 @@ pub(crate) struct StatusArgs {
     /// Print one line, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown).
     #[arg(long)]
     check: bool,
-    /// Stop monitoring a share, apply or archive that is no longer needed.
+    /// Stop monitoring a share, apply, archive or deliver that is no longer needed.
     #[arg(long, value_name = "JOB", conflicts_with = "check")]
     pub(crate) retire: Option<String>,
 }
