@@ -17,6 +17,7 @@ use crate::commands::tail::{self, TailArgs};
 use crate::extension::{Conduct, Extension};
 use crate::help::Layout;
 use crate::shared::keys::Keys;
+use crate::shared::plugins;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
 use crate::shell::runtime::on_runtime;
@@ -145,10 +146,7 @@ impl Keys for Engine {
 
     fn check_ledger(targets: &Targets) -> Result<(), Failure> {
         let name = targets.need_genesis()?.parameters.application_name();
-        if Registry::standard()
-            .and_then(|registry| registry.get(name))
-            .is_ok()
-        {
+        if plugins::application(name).is_ok() {
             return Ok(());
         }
         Err(Failure::usage(

@@ -5,7 +5,6 @@
 //! subcommands under only one heading, so the lists are written here.
 
 use std::ffi::OsString;
-use std::fmt::{self, Write};
 
 use clap::Command;
 use clap::error::ErrorKind;
@@ -15,7 +14,6 @@ use crate::shell::program;
 /// Turns any request for help into one for the complete help.
 const ALL: &str = "--all";
 const GLOBAL_OPTIONS: &str = "Global options";
-const INFALLIBLE: &str = "writing to a string cannot fail";
 
 /// The places of an extension's commands in the help. They come before those for operators.
 pub struct Layout {
@@ -114,11 +112,11 @@ pub(super) fn arrange(command: Command, layout: &Layout) -> Command {
         let Some(rare) = rare_subcommands(&subcommand, layout) else {
             return subcommand;
         };
-        let template = short_inner_template(&subcommand, rare).expect(INFALLIBLE);
+        let template = short_inner_template(&subcommand, rare);
         subcommand.help_template(program::named_in(template))
     });
 
-    let template = short_template(&command, layout).expect(INFALLIBLE);
+    let template = short_template(&command, layout);
     command.help_template(program::named_in(template))
 }
 
@@ -148,7 +146,7 @@ pub(super) fn complete(
     }
 
     let command = grammar().mut_subcommands(|subcommand| subcommand.help_template(None));
-    let template = complete_template(&command, layout).expect(INFALLIBLE);
+    let template = complete_template(&command, layout);
     let parsed = command.help_template(template).try_get_matches_from(others);
     parsed
         .err()
@@ -161,7 +159,7 @@ fn rare_subcommands(command: &Command, layout: &Layout) -> Option<&'static [&'st
     Some(rare)
 }
 
-fn short_template(command: &Command, layout: &Layout) -> Result<String, fmt::Error> {
+fn short_template(command: &Command, layout: &Layout) -> String {
     let mut rows = Vec::new();
     for &(names, task) in layout.tasks.iter().chain(&TASKS) {
         // A build without the feature `postgres` lacks some commands.
@@ -170,14 +168,14 @@ fn short_template(command: &Command, layout: &Layout) -> Result<String, fmt::Err
         rows.push((names.join(", "), task.to_owned()));
     }
 
-    let mut text = short_screen(command, &rows)?;
+    let mut text = short_screen(command, &rows);
     text += "\n\n`consortium COMMAND --help` shows the options of a command and an example.\n\
              `consortium help --all` lists every command and global option.";
-    Ok(text)
+    text
 }
 
 /// Returns the short screen of the subcommand `command`, without its `rare` subcommands.
-fn short_inner_template(command: &Command, rare: &[&str]) -> Result<String, fmt::Error> {
+fn short_inner_template(command: &Command, rare: &[&str]) -> String {
     let mut subcommands = Vec::from_iter(command.get_subcommands());
     subcommands.sort_by_key(|inner| inner.get_display_order());
 
@@ -189,18 +187,17 @@ fn short_inner_template(command: &Command, rare: &[&str]) -> Result<String, fmt:
         }
     }
 
-    let mut text = short_screen(command, &rows)?;
+    let screen = short_screen(command, &rows);
     let name = command.get_name();
-    write!(
-        text,
-        "{{after-help}}\n\n`consortium help {name} --all` also lists rare commands and options."
-    )?;
-    Ok(text)
+    format!(
+        "{screen}{{after-help}}\n\n\
+         `consortium help {name} --all` also lists rare commands and options."
+    )
 }
 
 /// Returns the start of a short screen, up to the last option and without its line end. Each of the
 /// `commands` is a name and a description.
-fn short_screen(command: &Command, commands: &[(String, String)]) -> Result<String, fmt::Error> {
+fn short_screen(command: &Command, commands: &[(String, String)]) -> String {
     let styles = command.get_styles();
     let header = styles.get_header();
     let literal = styles.get_literal();
@@ -208,16 +205,16 @@ fn short_screen(command: &Command, commands: &[(String, String)]) -> Result<Stri
 
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}");
     for (heading, rows) in [("Commands", commands), (GLOBAL_OPTIONS, &options[..])] {
-        write!(text, "\n\n{header}{heading}:{header:#}")?;
+        text += &format!("\n\n{header}{heading}:{header:#}");
         let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         for (name, about) in rows {
-            write!(text, "\n  {literal}{name:width$}{literal:#}  {about}")?;
+            text += &format!("\n  {literal}{name:width$}{literal:#}  {about}");
         }
     }
-    Ok(text)
+    text
 }
 
-fn complete_template(command: &Command, layout: &Layout) -> Result<String, fmt::Error> {
+fn complete_template(command: &Command, layout: &Layout) -> String {
     let styles = command.get_styles();
     let header = styles.get_header();
     let literal = styles.get_literal();
@@ -234,19 +231,15 @@ fn complete_template(command: &Command, layout: &Layout) -> Result<String, fmt::
             .filter_map(|name| command.find_subcommand(name));
         for (position, listed) in present.enumerate() {
             if position == 0 {
-                writeln!(text, "\n{header}{heading}:{header:#}")?;
+                text += &format!("\n{header}{heading}:{header:#}\n");
             }
             let name = listed.get_name();
             let about = listed.get_about().unwrap_or_default();
-            writeln!(text, "  {literal}{name:width$}{literal:#}  {about}")?;
+            text += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
         }
     }
 
-    write!(
-        text,
-        "\n{header}{GLOBAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
-    )?;
-    Ok(text)
+    format!("{text}\n{header}{GLOBAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}")
 }
 
 #[cfg(test)]

@@ -70,11 +70,8 @@ pub fn main<E: Extension>(arguments: Vec<OsString>, commit: &str) -> ExitCode {
     };
     output::set_format(cli.common.output);
 
-    if let Err(failure) = service_member::assume_service_user(&cli) {
-        return failure.report(&cli.common);
-    }
-
-    if let Err(failure) = partner_dir::apply(&mut cli) {
+    let prepared = service_member::assume_service_user(&cli);
+    if let Err(failure) = prepared.and_then(|()| partner_dir::apply(&mut cli)) {
         return failure.report(&cli.common);
     }
 

@@ -137,7 +137,7 @@ pub(crate) fn assume_service_user<E: Extension>(cli: &Cli<E>) -> Result<(), Fail
     if role == Role::Root {
         return Ok(());
     }
-    let dir = cli.common.dir.as_deref().unwrap_or(Path::new("."));
+    let dir = cli.common.dir_or_current();
     let Some(service) = ServiceUser::controlling(dir).or_else(|| owner_of_archive(cli)) else {
         return Ok(());
     };

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use clap::Args;
 use consortium_admin::{Cluster, LedgerOptions, MEMBERS_DEFAULT, Processes, temporary_path};
-use consortium_application::Registry;
 use consortium_blocks::{Clients, GENESIS_VERSION};
 use consortium_datadir::member_dir::read_genesis;
 use consortium_datadir::shell_quoting::word;
@@ -231,12 +230,8 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
         return format!("{command} status\n");
     };
 
-    let name = genesis.parameters.application_name();
-    let plugin = Registry::standard().and_then(|registry| registry.get(name));
-    match plugin
-        .ok()
-        .and_then(|plugin| (plugin.make)().first_operation())
-    {
+    let application = plugins::application(genesis.parameters.application_name());
+    match application.ok().and_then(|found| found.first_operation()) {
         Some(operation) => {
             let operation = operation.to_string();
             let operation = word(Path::new(&operation));

@@ -82,11 +82,8 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
     let known = target.known.as_ref();
     let (status, details) = if first.is_ok() {
         let api = &target.api;
-        let (status, details) = tokio::join!(api.status(LIMIT), api.status_details(LIMIT));
-        match (status, details) {
-            (Ok(status), Ok(details)) => (Some(status), Some(details)),
-            (Err(_), _) | (_, Err(_)) => (None, None),
-        }
+        let both = tokio::try_join!(api.status(LIMIT), api.status_details(LIMIT));
+        both.ok().unzip()
     } else {
         (None, None)
     };
@@ -118,8 +115,15 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
 }
 
 /// Fetches all of a member's evidence, and the committee changes that are needed to verify it.
-async fn fetch_all(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), AskError> {
-    let all = every_page(target, first).await?;
+async fn fetch_all(target: &Target, mut all: Faults) -> Result<(Faults, Vec<Step>), AskError> {
+    while all.faults.len() < all.faults_count as usize {
+        let more = target.api.faults(all.faults.len() as u32, LIMIT).await?;
+        if more.faults.is_empty() {
+            break;
+        }
+        all.faults.extend(more.faults);
+    }
+
     let views = all.faults.iter().filter_map(|fault| {
         let bytes = hex::decode(&fault.evidence).ok()?;
         Some(Evidence::from_bytes(&bytes).ok()?.view())
@@ -143,21 +147,6 @@ async fn fetch_all(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>)
 
     steps.truncate(usize::try_from(last.0).unwrap_or(usize::MAX));
     Ok((all, steps))
-}
-
-async fn every_page(target: &Target, mut all: Faults) -> Result<Faults, AskError> {
-    loop {
-        let have = u32::try_from(all.faults.len()).unwrap_or(u32::MAX);
-        if have >= all.faults_count {
-            return Ok(all);
-        }
-
-        let more = target.api.faults(have, LIMIT).await?;
-        if more.faults.is_empty() {
-            return Ok(all);
-        }
-        all.faults.extend(more.faults);
-    }
 }
 
 impl Report {

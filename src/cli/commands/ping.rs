@@ -96,9 +96,8 @@ pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
 
 async fn directory(common: &Common) -> Result<Directory, Failure> {
     let targets = Targets::find(common)?;
-    targets
-        .first(async |api, limit| api.access(limit).await)
-        .await
+    let directory = targets.first(async |api, limit| api.access(limit).await);
+    Ok(directory.await?)
 }
 
 /// Connects as one member.

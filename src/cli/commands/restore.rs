@@ -118,15 +118,8 @@ pub(crate) fn run(
         (None, _, _) => "genesis.json".into(),
     };
 
-    let document;
     let source = match (&args.archive, &common.dir, &common.genesis) {
-        (Some(url), _, Some(given)) => {
-            document = given.clone();
-            StoredLedger::Archive {
-                url,
-                genesis_file: given,
-            }
-        }
+        (Some(url), _, Some(genesis_file)) => StoredLedger::Archive { url, genesis_file },
         (Some(_), _, None) => {
             return Err(Failure::usage(
                 ErrorName::NeedsGenesis,
@@ -134,15 +127,7 @@ pub(crate) fn run(
                 "add --genesis FILE",
             ));
         }
-        (None, Some(dir), given) => {
-            require_founders(args)?;
-            check_unused(&out)?;
-            document = match given {
-                Some(given) => given.clone(),
-                None => member_dir::genesis_file(dir)?,
-            };
-            StoredLedger::Member(dir)
-        }
+        (None, Some(dir), _) => StoredLedger::Member(dir),
         (None, None, _) => {
             return Err(Failure::usage(
                 ErrorName::MissingArgument,
@@ -152,30 +137,26 @@ pub(crate) fn run(
         }
     };
 
-    if common.dir.is_none() {
-        require_founders(args)?;
+    // Only a directory into which an archive is restored can become the sole founder.
+    if args.founder.is_empty() && (args.archive.is_none() || common.dir.is_none()) {
+        return Err(Failure::usage(
+            ErrorName::MissingArgument,
+            "no founders were given for the successor ledger",
+            "each founder copies its saved identity.key into a new directory, and runs `consortium \
+             key generate --name NAME --dir NEW > NEW.json`. Then list those files with --founder",
+        ));
     }
     check_unused(&out)?;
 
-    let old = read_genesis(&document)?;
+    let old = match &common.genesis {
+        Some(given) => read_genesis(given)?,
+        None => read_genesis(&member_dir::genesis_file(common.dir_or_current())?)?,
+    };
     let restored = successor(common, args, source, &old, out, inheritance)?;
 
     Output::new(common).document(&restored, Restored::table)?;
     print_next_steps(args, common.dir.as_deref(), source, &restored);
     Ok(())
-}
-
-fn require_founders(args: &RestoreArgs) -> Result<(), Failure> {
-    if args.founder.is_empty() {
-        Err(Failure::usage(
-            ErrorName::MissingArgument,
-            "no founders were given for the successor ledger",
-            "each founder copies its saved identity.key into a new directory, and runs `consortium \
-             key generate --name NAME --dir NEW > NEW.json`. Then list those files with --founder",
-        ))
-    } else {
-        Ok(())
-    }
 }
 
 /// Prints what the operators must do next.

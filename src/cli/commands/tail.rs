@@ -441,10 +441,9 @@ async fn prove_first(
         .transaction_proof(name, trust, is_asked)
         .await;
     let proof = proof.map_err(|error| {
-        let failure = targets.request_failed(&error);
         let next =
             "members prove a transaction only until it expires. After that, add --archive URL";
-        Failure::new(failure.exit, *failure.name, failure.what, next)
+        targets.request_failed(&error).with_next(next)
     })?;
     Ok((event, proof))
 }

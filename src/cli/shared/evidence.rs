@@ -72,37 +72,39 @@ pub(crate) fn read(path: &Path) -> Result<EvidenceFile, Failure> {
         ));
     }
 
-    let mut pieces = Vec::new();
-    let mut lists = Vec::new();
     if !text.trim_start().starts_with(['{', '[']) {
         // An email program may have wrapped the digits.
-        pieces.push(text.split_whitespace().collect());
-        return Ok(EvidenceFile::Faults { pieces, lists });
+        return Ok(EvidenceFile::Faults {
+            pieces: vec![text.split_whitespace().collect()],
+            lists: Vec::new(),
+        });
     }
 
-    match consortium_blocks::json::parse::<Value>(text.as_bytes()) {
-        Ok(document) if document["fork"].is_string() => return Ok(EvidenceFile::Fork(text)),
-        Ok(document @ (Value::Object(_) | Value::Array(_))) => {
-            collect(&document, "evidence", &mut |found| {
-                pieces.extend(found.as_str().map(str::to_owned));
-            });
-            collect(&document, "views", &mut |found| lists.push(found.clone()));
-        }
-        Ok(_) => {}
-        Err(error) => return Err(invalid(&error)),
+    let document = consortium_blocks::json::parse::<Value>(text.as_bytes());
+    let document = document.map_err(|error| invalid(&error))?;
+    if document["fork"].is_string() {
+        return Ok(EvidenceFile::Fork(text));
     }
-    Ok(EvidenceFile::Faults { pieces, lists })
+
+    let pieces = fields_named(&document, "evidence");
+    Ok(EvidenceFile::Faults {
+        pieces: pieces
+            .iter()
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect(),
+        lists: fields_named(&document, "views"),
+    })
 }
 
 /// Returns the first piece of evidence against each accused committee member. The evidence is not
 /// verified here, because the ledger does that when it is submitted.
 pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
-    let next = export_again();
     let wrong = |what: String| {
         Failure::refused(
             ErrorName::InvalidEvidence,
             format!("{}: {what}", path.display()),
-            next.clone(),
+            export_again(),
         )
     };
     let file = read(path).map_err(|failure| Failure {
@@ -136,19 +138,18 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     }
 }
 
-/// Passes the value of every JSON field named `wanted`, at any depth, to the `take` callback.
-fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
-    match document {
-        Value::Array(items) => items.iter().for_each(|item| collect(item, wanted, take)),
-        Value::Object(fields) => {
-            for (name, field) in fields {
-                if name == wanted {
-                    take(field)
-                } else {
-                    collect(field, wanted, take)
-                }
-            }
-        }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+/// Returns the value of every JSON field named `wanted`, at any depth.
+fn fields_named(document: &Value, wanted: &str) -> Vec<Value> {
+    let mut found = Vec::new();
+    for item in document.as_array().into_iter().flatten() {
+        found.extend(fields_named(item, wanted));
     }
+    for (name, field) in document.as_object().into_iter().flatten() {
+        if name == wanted {
+            found.push(field.clone());
+        } else {
+            found.extend(fields_named(field, wanted));
+        }
+    }
+    found
 }

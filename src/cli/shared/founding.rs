@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
-use consortium_application::{Registry, kv};
+use consortium_application::kv;
 use consortium_blocks::{CheckpointRules, Genesis, Parameters, ViewRules};
 use consortium_datadir::member_dir::is_dir_name;
 
@@ -24,8 +24,7 @@ pub(crate) enum ClientPolicy {
 
 /// Returns the newest revision of the application `name`, or 0 if this program lacks it.
 pub(crate) fn newest_revision(name: &str) -> u32 {
-    let plugin = Registry::standard().and_then(|registry| registry.get(name));
-    plugin.map_or(0, |plugin| (plugin.make)().revision())
+    plugins::application(name).map_or(0, |application| application.revision())
 }
 
 /// The options that `dev` and `init` share.

@@ -1,7 +1,7 @@
 //! Explains an operation of the ledger or of its application, for `verify` and for CSV output.
 
 use bytes::Bytes;
-use consortium_application::{Application, Registry, ordered_keys, words};
+use consortium_application::{Application, ordered_keys, words};
 use consortium_blocks::Genesis;
 use consortium_committee::MemberId;
 use consortium_membership::register::describe::{operation_json, operation_keys};
@@ -9,8 +9,8 @@ use consortium_membership::register::upgrade::Payload;
 use consortium_membership::register::{self, Act, is_own};
 use serde_json::Value;
 
-use crate::shared::wording;
 pub use crate::shared::wording::KeyUse;
+use crate::shared::{plugins, wording};
 use crate::shell::output::short;
 
 /// The operations of the built-in applications that act on one key.
@@ -45,12 +45,11 @@ impl KeyUse {
 impl Explainer {
     /// Creates the explainer for the application called `name`.
     pub fn new(name: &str, genesis: Option<&Genesis>) -> Self {
-        let plugin = Registry::standard().and_then(|registry| registry.get(name));
         let founders = genesis.iter().flat_map(|genesis| &genesis.founders);
 
         Self {
             name: name.to_owned(),
-            application: plugin.ok().map(|plugin| (plugin.make)()),
+            application: plugins::application(name).ok(),
             founders: founders
                 .map(|founder| (MemberId::of(&founder.identity), founder.name.clone()))
                 .collect(),
@@ -143,7 +142,7 @@ pub(crate) fn unlabelled_act(json: &Value) -> Option<Act> {
 }
 
 /// Returns the bytes of an operation in JSON, if it is one of the ledger's own.
-fn own_bytes(json: &Value) -> Option<Vec<u8>> {
+pub(crate) fn own_bytes(json: &Value) -> Option<Vec<u8>> {
     let text = json.get("ledger").and(json.get("bytes"))?.as_str()?;
     hex::decode(text).ok().filter(|bytes| is_own(bytes))
 }

@@ -6,6 +6,7 @@ use consortium_application::words::is_built_in;
 use consortium_application::{Application, Registry};
 use consortium_blocks::json;
 
+use crate::shared::plugins;
 use crate::shell::failure::{ErrorName, Failure, SIZE_LIMIT};
 use crate::shell::options::Common;
 use crate::shell::target::Targets;
@@ -13,15 +14,11 @@ use crate::shell::values::key_of;
 
 /// Encodes a JSON operation with the parser of the application whose name is `application`.
 pub fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
-    let registry = Registry::standard();
-    let plugin = registry.and_then(|registry| registry.get(application));
-    let plugin = plugin.map_err(|error| {
+    let application = plugins::application(application).map_err(|error| {
         let next = "this program cannot encode JSON operations for the ledger's application, so \
              submit them with the same program that this ledger's members run";
         Failure::usage(ErrorName::InvalidPlugin, error, next)
     })?;
-
-    let application = (plugin.make)();
     let next = || advice_on_json(&*application);
 
     let value = json::parse(text.as_bytes())

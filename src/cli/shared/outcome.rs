@@ -72,8 +72,7 @@ pub fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> [String
 }
 
 fn upgrade_payload(operation: &Value) -> Option<Payload> {
-    let bytes = operation.get("ledger").and(operation.get("bytes"))?;
-    Payload::from_operation(&hex::decode(bytes.as_str()?).ok()?)
+    Payload::from_operation(&operation_words::own_bytes(operation)?)
 }
 
 pub(crate) fn is_upgrade_consent(operation: &Value) -> bool {

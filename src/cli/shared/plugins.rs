@@ -1,6 +1,6 @@
 //! Checks that the names of overlays and applications are known to this program.
 
-use consortium_application::Registry;
+use consortium_application::{Application, Registry, RegistryError};
 use consortium_overlays::{Overlay, OverlayChoice};
 
 use crate::shell::failure::{ErrorName, Failure};
@@ -21,6 +21,11 @@ pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
             "`consortium overlays` lists the overlays and their parameters",
         )
     })
+}
+
+/// Creates an instance of the application called `name`.
+pub(crate) fn application(name: &str) -> Result<Box<dyn Application>, RegistryError> {
+    Ok((Registry::standard()?.get(name)?.make)())
 }
 
 /// Returns `name` if this program has such an application.

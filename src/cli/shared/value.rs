@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use consortium_api::{Encoding, ProblemCode, Value};
-use consortium_application::{QueryError, Registry};
+use consortium_application::QueryError;
 use consortium_blocks::{Chance, Genesis, WithChance};
 use consortium_committee::{Height, Sizes};
 use consortium_crypto::Digest;
@@ -11,8 +11,8 @@ use consortium_engine_client::{Api, AskError, CertifiedValue, Members, Neighbour
 use consortium_procedures::ledger::Progress;
 use serde::Serialize;
 
-use crate::shared::error_probability;
 use crate::shared::reads::proved;
+use crate::shared::{error_probability, plugins};
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::NextStep;
 use crate::shell::options::Common;
@@ -124,11 +124,9 @@ fn unproved(key: &[u8], value: Value) -> Value {
 /// Returns whether this program includes the ledger's application and that application supports
 /// proofs of its state.
 fn is_provable(genesis: &Genesis) -> bool {
-    let plugin = Registry::standard()
-        .and_then(|registry| registry.get(genesis.parameters.application_name()));
-    plugin.is_ok_and(|plugin| {
-        (plugin.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified)
-    })
+    let application = plugins::application(genesis.parameters.application_name());
+    application
+        .is_ok_and(|found| found.prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified))
 }
 
 async fn certified(

@@ -150,6 +150,12 @@ impl Failure {
         )
     }
 
+    /// Replaces the advice.
+    pub(crate) fn with_next(mut self, next: impl Into<NextStep>) -> Self {
+        self.next = next.into();
+        self
+    }
+
     /// Names the member directory that the commands in the advice should use.
     pub(crate) fn about(self, dir: &Path) -> Self {
         let next = self.next.about(dir);

@@ -13,12 +13,12 @@ use consortium_engine_client::{Api, ClientError, Discovery, Keystore};
 
 use crate::shell::connections::Connections;
 use crate::shell::failure::{ErrorName, Failure};
+use crate::shell::known_views;
 use crate::shell::options::{Common, Signing};
 use crate::shell::packaged::reading;
 use crate::shell::runtime::runtime;
 use crate::shell::signing::identity;
 use crate::shell::values::seconds;
-use crate::shell::{known_views, terminal};
 
 /// Returns the key with which the command authenticates. Unlike a signer, it is never created.
 pub(crate) fn key(common: &Common) -> Result<SecretKey, Failure> {
@@ -112,14 +112,13 @@ pub(crate) fn explain(error: ClientError) -> Failure {
         error,
         ClientError::Unreachable { .. } | ClientError::TimedOut { .. }
     );
-    let what = terminal::line(&error.to_string());
     let failure = Failure::from(error);
     if !is_down {
         return failure;
     }
 
     let next = "check the address and the firewall, or give --api the address of another member";
-    Failure::new(failure.exit, *failure.name, what, next)
+    failure.with_next(next)
 }
 
 /// Runs `work` to its end, whether or not the calling thread is inside a runtime.

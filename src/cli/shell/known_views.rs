@@ -10,7 +10,7 @@ use crate::shell::failure::Failure;
 use crate::shell::packaged;
 
 /// Returns a root of trust that resumes from the committees that earlier runs have verified. Its
-/// proofs are short, so they need [`Targets::complete`] before they are saved.
+/// proofs are short, so they need [`ledger::Ledger::complete`] before they are saved.
 pub(crate) fn remembered(genesis: &Genesis) -> Result<TrustRoot, Failure> {
     Ok(ledger::remembered(genesis, keystore().as_ref())?)
 }

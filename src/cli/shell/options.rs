@@ -1,6 +1,6 @@
 //! The global options, and the values that the options of several commands share.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 
@@ -61,6 +61,11 @@ impl Common {
     /// Returns whether `--api` or `--credentials` selects the members, instead of `--dir`.
     pub fn lists_members(&self) -> bool {
         !self.api.is_empty() || self.credentials.is_some()
+    }
+
+    /// Returns `--dir`, or else the working directory.
+    pub fn dir_or_current(&self) -> &Path {
+        self.dir.as_deref().unwrap_or(Path::new("."))
     }
 }
 

@@ -267,6 +267,11 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".into(), |value| value.to_string())
 }
 
+/// Formats a table cell for a condition.
+pub fn yes_or_no(is_true: bool) -> String {
+    String::from(if is_true { "yes" } else { "no" })
+}
+
 /// Abbreviates an id to its first 12 characters for a table.
 pub fn short(id: impl std::fmt::Display) -> String {
     id.to_string().chars().take(12).collect()

@@ -218,7 +218,7 @@ impl Location {
 /// Returns the settings, keys and genesis files of the member or test ledger that is selected. An
 /// invalid directory is left to the command, which reports it.
 fn ledger_files(common: &Common) -> Vec<UsedFile> {
-    let selected = common.dir.as_deref().unwrap_or(Path::new("."));
+    let selected = common.dir_or_current();
     let mut dirs = vec![selected.to_owned()];
     if let Ok(Some(cluster)) = Cluster::read(selected) {
         // The paths in `cluster.json` are stale if the directory was moved.

@@ -118,7 +118,7 @@ pub fn identity(folder: &Path) -> Result<SecretKey, Failure> {
 
 /// Returns the name and directory of each member whose identity key is under `--dir`.
 pub fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
-    let folder = common.dir.as_deref().unwrap_or(Path::new("."));
+    let folder = common.dir_or_current();
     if let Some(cluster) = Cluster::read(folder)? {
         // The paths in `cluster.json` are stale if the directory was moved.
         let here = |dir: &Path| folder.join(dir.file_name().unwrap_or_default());

@@ -11,12 +11,11 @@ use std::time::Duration;
 use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
 use consortium_api::{ProblemCode, Standing};
 use consortium_blocks::Genesis;
-use consortium_blocks::proof::Proof;
 use consortium_crypto::SecretKey;
 use consortium_datadir::Config;
 use consortium_datadir::member_dir::{has_settings, read_genesis};
 use consortium_datadir::shell_quoting::word;
-use consortium_engine_client::{Api, AskError, Client, Options, TrustRoot};
+use consortium_engine_client::{Api, AskError};
 use consortium_procedures::ledger::{Contacted, Ledger, Notice, Origin, RequestError};
 
 use crate::shell::connections::Connections;
@@ -68,7 +67,6 @@ impl Targets {
     fn new(
         mut members: Vec<Target>,
         genesis: Option<Genesis>,
-        limit: Duration,
         origin: Origin,
         connections: &Connections<'_>,
     ) -> Result<Self, Failure> {
@@ -79,6 +77,7 @@ impl Targets {
         connections.check_count(members.len())?;
 
         let apis = members.iter().map(|member| member.api.clone()).collect();
+        let limit = seconds(connections.common.timeout, "--timeout")?;
         let ledger = Ledger::new(apis, origin, genesis, limit)
             .assuming(connections.common.application)
             .remembering_in(keystore())
@@ -93,7 +92,6 @@ impl Targets {
 
     /// Like [`Targets::find`]. If there is a `key`, it authenticates in place of the command's own.
     pub(crate) fn find_as(common: &Common, key: Option<&SecretKey>) -> Result<Self, Failure> {
-        let limit = seconds(common.timeout, "--timeout")?;
         let given = packaged::given_genesis(common)?;
         let connections = Connections::of(common)?;
 
@@ -101,29 +99,21 @@ impl Targets {
             let urls = connections.listed();
             let dir = common.dir.as_deref();
             let locals = dir.map(local_members).unwrap_or_default();
-            let is_local = |url: &String| {
+            let local_at = |url: &String| {
                 locals
                     .iter()
-                    .any(|local| local.url == url.trim_end_matches('/'))
+                    .find(|local| local.url == url.trim_end_matches('/'))
             };
             if connections.may_use_key(&urls)
-                && !urls.iter().all(is_local)
+                && urls.iter().any(|url| local_at(url).is_none())
                 && let Some(genesis) = given.clone().or_else(|| local_genesis(dir?))
                 && let Some(apis) = key_access::members(common, &genesis, &urls, key)?
             {
-                let members = apis
-                    .into_iter()
-                    .map(|api| Target { known: None, api })
-                    .collect();
-                let origin = Origin::Discovered;
-                return Self::new(members, Some(genesis), limit, origin, &connections);
+                return Self::discovered(apis, genesis, &connections);
             }
 
             let target = |url: &String| {
-                let local = locals
-                    .iter()
-                    .find(|local| local.url == url.trim_end_matches('/'));
-                let api = connections.api(url, local);
+                let api = connections.api(url, local_at(url));
                 api.map(|api| Target { known: None, api })
             };
             let members = urls.iter().map(target).collect::<Result<_, _>>()?;
@@ -133,12 +123,12 @@ impl Targets {
             };
             let has_tls = urls.iter().any(|url| url.starts_with("https://"));
             let origin = Origin::Listed { has_tls };
-            return Self::new(members, given, limit, origin, &connections);
+            return Self::new(members, given, origin, &connections);
         }
 
-        let folder = common.dir.as_deref().unwrap_or(Path::new("."));
+        let folder = common.dir_or_current();
         if let Some(cluster) = Cluster::read(folder)? {
-            return Self::of_cluster(&cluster, folder, given, common, &connections);
+            return Self::of_cluster(&cluster, folder, given, &connections);
         }
 
         if has_settings(folder) {
@@ -148,7 +138,7 @@ impl Targets {
             let api = connections.api(&local.url, Some(&local))?;
             let members = vec![Target { known: None, api }];
             let origin = Origin::Member { dir: folder.into() };
-            return Self::new(members, given.or(genesis), limit, origin, &connections);
+            return Self::new(members, given.or(genesis), origin, &connections);
         }
 
         let place = folder.join(CLUSTER_FILE);
@@ -180,7 +170,7 @@ impl Targets {
         cluster
             .members
             .retain(|other| !member.ends_with(&other.dir));
-        Self::of_cluster(&cluster, folder, given, common, &Connections::of(common)?)
+        Self::of_cluster(&cluster, folder, given, &Connections::of(common)?)
     }
 
     /// Returns the members that admit the command's key, starting from the one at `url`. Returns
@@ -197,28 +187,29 @@ impl Targets {
             return Ok(None);
         };
 
+        Self::discovered(apis, genesis, &Connections::of(common)?).map(Some)
+    }
+
+    fn discovered(
+        apis: Vec<Api>,
+        genesis: Genesis,
+        connections: &Connections<'_>,
+    ) -> Result<Self, Failure> {
         let members = apis.into_iter().map(|api| Target { known: None, api });
-        let limit = seconds(common.timeout, "--timeout")?;
-        let connections = Connections::of(common)?;
-        let origin = Origin::Discovered;
         Self::new(
             members.collect(),
             Some(genesis),
-            limit,
-            origin,
-            &connections,
+            Origin::Discovered,
+            connections,
         )
-        .map(Some)
     }
 
     fn of_cluster(
         cluster: &Cluster,
         folder: &Path,
         given: Option<Genesis>,
-        common: &Common,
         connections: &Connections<'_>,
     ) -> Result<Self, Failure> {
-        let limit = seconds(common.timeout, "--timeout")?;
         let members = cluster.all().map(|member| {
             let local = LocalAccess::new(&member.dir, &member.api);
             let known = Some(member.clone());
@@ -235,7 +226,7 @@ impl Targets {
         let members = members.collect::<Result<_, _>>()?;
 
         let origin = Origin::TestLedger { dir: folder.into() };
-        Self::new(members, Some(genesis), limit, origin, connections)
+        Self::new(members, Some(genesis), origin, connections)
     }
 
     /// Returns an HTTP client for every member. Observers are included, because they forward
@@ -245,26 +236,6 @@ impl Targets {
             .iter()
             .map(|member| member.api.clone())
             .collect()
-    }
-
-    /// See [`Ledger::trust`].
-    pub fn trust(&self) -> Result<&TrustRoot, Failure> {
-        Ok(self.ledger.trust()?)
-    }
-
-    /// See [`Ledger::complete`].
-    pub async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
-        Ok(self.ledger.complete(proof).await?)
-    }
-
-    /// See [`Ledger::rules`].
-    pub async fn rules(&self) -> Result<TrustRoot, Failure> {
-        Ok(self.ledger.rules().await?)
-    }
-
-    /// Returns a client that signs with `secret`.
-    pub async fn client_of(&self, secret: SecretKey, options: Options) -> Result<Client, Failure> {
-        Ok(self.ledger.client_of(secret, options).await?)
     }
 
     /// Fetches the status of the member `target`. Fails if another ledger or another member has
@@ -305,27 +276,6 @@ impl Targets {
             exit: Exit::Refused,
             ..self.request_failed(&AskError::of_all(errors.cloned()))
         }
-    }
-
-    /// See [`Ledger::first`].
-    pub async fn first<T>(
-        &self,
-        ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
-    ) -> Result<T, Failure> {
-        Ok(self.ledger.first(ask).await?)
-    }
-
-    /// Returns the genesis file, or a usage error if there is none.
-    pub fn need_genesis(&self) -> Result<&Genesis, Failure> {
-        Ok(self.ledger.need_genesis()?)
-    }
-
-    /// See [`Ledger::responses`].
-    pub(crate) fn responses<T>(
-        &self,
-        answers: Vec<Result<T, AskError>>,
-    ) -> Result<Vec<T>, Failure> {
-        Ok(self.ledger.responses(answers)?)
     }
 }
 

@@ -69,46 +69,7 @@ async fn measure(
     refuse_other_modes(args.mode)?;
 
     let is_running = common.lists_members() || common.dir.is_some();
-    if is_running && args.members.len() > 1 {
-        let what =
-            "--members asks for several new ledgers, but --api or --dir selects a running one";
-        return Err(Failure::usage(
-            ErrorName::ConflictingOptions,
-            what,
-            "omit one of these options",
-        ));
-    }
-    if is_running && args.engines.is_given() {
-        let what =
-            "engines can be chosen only for a new ledger, but --api or --dir selects a running one";
-        return Err(Failure::usage(
-            ErrorName::ConflictingOptions,
-            what,
-            "omit one of these options",
-        ));
-    }
-    check_new_ledger_options(args, is_running)?;
-    if args.profile.is_some() && args.members.len() > 1 {
-        let what = "--profile records one ledger, but --members asks for several";
-        return Err(Failure::usage(
-            ErrorName::ConflictingOptions,
-            what,
-            "give a single number to --members",
-        ));
-    }
-    if args.compare_tls.is_some() && (is_running || args.members.len() > 1) {
-        let what = "--compare-tls starts its own ledgers, which all have the same size";
-        let next = "omit --api and --dir, and give a single number to --members";
-        return Err(Failure::usage(ErrorName::ConflictingOptions, what, next));
-    }
-    if args.keys == KeyOrder::Existing && args.fill == 0 {
-        let what = "--keys existing overwrites the records of --fill, but there are none";
-        return Err(Failure::usage(
-            ErrorName::ConflictingOptions,
-            what,
-            "add --fill 100000, for example",
-        ));
-    }
+    check_options(args, is_running)?;
 
     let mut signals = Signals::listen()?;
 
@@ -199,8 +160,27 @@ async fn measure(
     reports.iter().try_for_each(check_report)
 }
 
-/// Checks the options that apply only to a ledger that `bench` starts itself.
-fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Failure> {
+/// Rejects options that contradict each other, or that do not suit a running ledger.
+fn check_options(args: &BenchArgs, is_running: bool) -> Result<(), Failure> {
+    let reject_if = |is_conflict: bool, what: &str, next: &str| {
+        if is_conflict {
+            return Err(Failure::usage(ErrorName::ConflictingOptions, what, next));
+        }
+        Ok(())
+    };
+    let is_several = args.members.len() > 1;
+    let omit_one = "omit one of these options";
+
+    reject_if(
+        is_running && is_several,
+        "--members asks for several new ledgers, but --api or --dir selects a running one",
+        omit_one,
+    )?;
+    reject_if(
+        is_running && args.engines.is_given(),
+        "engines can be chosen only for a new ledger, but --api or --dir selects a running one",
+        omit_one,
+    )?;
     let options = [
         ("--checkpoint-mib", args.checkpoint_mib.is_some()),
         ("--cold", args.cold),
@@ -210,20 +190,31 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
         ("--program", args.program.is_some()),
         ("--baseline", args.baseline.is_some()),
     ];
-    if let Some((option, _)) = options.iter().find(|(_, is_given)| is_running && *is_given) {
+    for (option, is_given) in options {
         let what = format!("{option} needs a new ledger, but --api or --dir selects a running one");
-        return Err(Failure::usage(
-            ErrorName::ConflictingOptions,
-            what,
-            "omit one of these options",
-        ));
+        reject_if(is_running && is_given, &what, omit_one)?;
     }
 
-    if args.cold && (args.fill == 0 || args.application != "records") {
-        let what = "--cold needs a state of `records` that is larger than a member's cache";
-        let next = "add --application records --fill 600000, for example";
-        return Err(Failure::usage(ErrorName::ConflictingOptions, what, next));
-    }
+    reject_if(
+        args.cold && (args.fill == 0 || args.application != "records"),
+        "--cold needs a state of `records` that is larger than a member's cache",
+        "add --application records --fill 600000, for example",
+    )?;
+    reject_if(
+        args.profile.is_some() && is_several,
+        "--profile records one ledger, but --members asks for several",
+        "give a single number to --members",
+    )?;
+    reject_if(
+        args.compare_tls.is_some() && (is_running || is_several),
+        "--compare-tls starts its own ledgers, which all have the same size",
+        "omit --api and --dir, and give a single number to --members",
+    )?;
+    reject_if(
+        args.keys == KeyOrder::Existing && args.fill == 0,
+        "--keys existing overwrites the records of --fill, but there are none",
+        "add --fill 100000, for example",
+    )?;
 
     if args.one_down && args.members.iter().any(|members| *members < 4) {
         let what = "--one-down needs at least 4 members, because fewer cannot tolerate a failure";

@@ -4,7 +4,7 @@ use consortium_bench::report::{
     COMPARED, Compared, Delay, Figures, Latency, PerTransaction, Report, ThreadUsage, ratio,
 };
 
-use crate::shell::output::{pairs, table};
+use crate::shell::output::{or_dash, pairs, table};
 
 /// Threads that use less than this share of the processor time are merged into one row.
 const SHARE_MIN: f64 = 0.01;
@@ -68,10 +68,8 @@ fn delays(delay: &Delay) -> String {
 }
 
 fn summary(report: &Report) -> String {
-    let number =
-        |value: Option<f64>| value.map_or_else(|| "-".into(), |value| format!("{value:.1}"));
-    let count =
-        |value: Option<f64>| value.map_or_else(|| "-".into(), |value| format!("{value:.0}"));
+    let number = |value| fixed(value, 1);
+    let count = |value| fixed(value, 0);
     let latency = |latency: &Latency| {
         format!(
             "p50 {:.1}  p95 {:.1}  p99 {:.1}  max {:.1}",
@@ -152,23 +150,19 @@ fn summary(report: &Report) -> String {
     if let Some(flooded) = &report.flooded {
         let clients = flooded.flood_clients;
         let rate = flooded.flood_per_second;
-        let ratio = flooded.latency_p99_ratio;
-        let ratio = ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"));
         rows.extend([
             ("flood", format!("{clients} clients, {rate:.0} per second")),
             ("flooded latency_ms", latency(&flooded.latency_ms)),
-            ("flooded p99_ratio", ratio),
+            ("flooded p99_ratio", fixed(flooded.latency_p99_ratio, 2)),
             ("flooded failed", flooded.failed.to_string()),
         ]);
     }
     if let Some(transfers) = &report.transfers {
         let figures = &transfers.figures;
         let rate = figures.committed_per_second;
-        let ratio = transfers.ratio;
-        let ratio = ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"));
         rows.extend([
             ("transfers per_second", format!("{rate:.0}")),
-            ("transfers ratio", ratio),
+            ("transfers ratio", fixed(transfers.ratio, 2)),
             ("transfers conflicts", transfers.conflicts.to_string()),
             ("transfers failed", figures.failed.to_string()),
             ("transfers latency_ms", latency(&figures.latency_ms)),
@@ -287,11 +281,14 @@ fn sum(name: &str, threads: &[ThreadUsage]) -> ThreadUsage {
 /// Formats a number with about three significant digits.
 fn number(value: Option<f64>) -> String {
     match value {
-        None => "-".into(),
-        Some(value) if value.abs() >= 100.0 => format!("{value:.0}"),
-        Some(value) if value.abs() >= 10.0 => format!("{value:.1}"),
-        Some(value) => format!("{value:.2}"),
+        Some(number) if number.abs() >= 100.0 => fixed(value, 0),
+        Some(number) if number.abs() >= 10.0 => fixed(value, 1),
+        Some(_) | None => fixed(value, 2),
     }
+}
+
+fn fixed(value: Option<f64>, decimals: usize) -> String {
+    or_dash(value.map(|value| format!("{value:.decimals$}")))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use consortium_api::Standing;
 use consortium_engine_client::AskError;
 use futures_util::future::{join, join_all};
 
-use crate::commands::checkpoint::{ask, name_of};
+use crate::commands::checkpoint::name_of;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger};
 use crate::shell::options::Common;
@@ -33,10 +33,13 @@ pub(super) async fn run(common: &Common) -> Result<(), Failure> {
 /// Fetches each member's snapshots and status. Also returns the members that do not respond.
 async fn listings(targets: &Targets) -> Result<(Vec<Listing>, Vec<Uncompared>), Failure> {
     let limit = targets.limit.min(QUICK);
-    let members = targets.members.iter();
-    let standings = join_all(members.map(|member| targets.standing(member, limit)));
-    let (answers, standings) = join(ask(targets), standings).await;
-    let answers = answers.into_iter().zip(standings);
+    let answers = targets.members.iter().map(|member| {
+        join(
+            member.api.checkpoints(limit),
+            targets.standing(member, limit),
+        )
+    });
+    let answers = join_all(answers).await;
 
     let mut listings = Vec::new();
     let mut silent = Vec::new();

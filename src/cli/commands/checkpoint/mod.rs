@@ -17,7 +17,6 @@ use consortium_datadir::member_dir::read_genesis;
 use consortium_engine_client::{Api, AskError};
 use consortium_membership::register::Operation;
 use consortium_offline::{SnapshotFault, SnapshotsVerdict, verify_snapshots};
-use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +26,7 @@ use crate::shared::verification::trusted_genesis;
 use crate::shell::failure::{ErrorName, Exit, Failure};
 use crate::shell::next_step::{next, on_ledger};
 use crate::shell::options::Common;
-use crate::shell::output::{Output, or_dash, pairs, say, short, table};
+use crate::shell::output::{Output, or_dash, pairs, say, short, table, yes_or_no};
 use crate::shell::runtime::on_runtime;
 use crate::shell::target::{QUICK, Target, Targets};
 
@@ -54,18 +53,12 @@ pub(crate) fn run(common: &Common, command: &CheckpointCommand) -> Result<(), Fa
     match command {
         CheckpointCommand::List => on_runtime(list(common)),
         CheckpointCommand::Now => on_runtime(now(common)),
-        CheckpointCommand::Verify => match folder(common)? {
-            Some(dir) => verify_folder(common, dir),
-            None => on_runtime(compare::run(common)),
+        CheckpointCommand::Verify => match &common.dir {
+            Some(dir) if !common.lists_members() && Cluster::read(dir)?.is_none() => {
+                verify_folder(common, dir)
+            }
+            Some(_) | None => on_runtime(compare::run(common)),
         },
-    }
-}
-
-/// Returns the member directory to verify, or `None` if running members are to be compared.
-fn folder(common: &Common) -> Result<Option<&Path>, Failure> {
-    match &common.dir {
-        Some(dir) if !common.lists_members() && Cluster::read(dir)?.is_none() => Ok(Some(dir)),
-        Some(_) | None => Ok(None),
     }
 }
 
@@ -103,13 +96,6 @@ struct Holder {
 fn name_of(target: &Target) -> String {
     let known = target.known.as_ref();
     known.map_or_else(|| target.api.base().to_owned(), |known| known.name.clone())
-}
-
-/// Fetches every member's list of snapshots in parallel, waiting for slow members too.
-async fn ask(targets: &Targets) -> Vec<Result<Checkpoints, AskError>> {
-    let limit = targets.limit.min(QUICK);
-    let members = targets.members.iter();
-    join_all(members.map(|member| member.api.checkpoints(limit))).await
 }
 
 async fn list(common: &Common) -> Result<(), Failure> {
@@ -246,8 +232,7 @@ fn due(next: &NextSnapshot) -> String {
 /// Returns the directory of the member that signs the snapshot request. In a `dev` ledger, that is
 /// the first member.
 fn signer(common: &Common) -> Result<PathBuf, Failure> {
-    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
-    let cluster = Cluster::read(dir)?;
+    let cluster = Cluster::read(common.dir_or_current())?;
     let first = cluster.and_then(|cluster| cluster.members.into_iter().next());
 
     match (first, &common.dir) {
@@ -364,11 +349,10 @@ fn verify_folder(common: &Common, dir: &Path) -> Result<(), Failure> {
 }
 
 fn describe_fault(fault: &SnapshotFault) -> String {
-    let height = fault.height.map(|height| format!(", snapshot {height}"));
-    let segment = fault.segment.map(|segment| format!(", segment {segment}"));
-    let height = height.unwrap_or_default();
-    let segment = segment.unwrap_or_default();
-    format!("{}{height}{segment}: {}", fault.file, fault.what)
+    let mut place = fault.file.clone();
+    place.extend(fault.height.map(|height| format!(", snapshot {height}")));
+    place.extend(fault.segment.map(|segment| format!(", segment {segment}")));
+    format!("{place}: {}", fault.what)
 }
 
 fn folder_table(verdict: &SnapshotsVerdict) -> String {
@@ -382,8 +366,8 @@ fn folder_table(verdict: &SnapshotsVerdict) -> String {
                 checkpoint.bytes.to_string(),
                 checkpoint.segments.to_string(),
                 short(checkpoint.state_digest),
-                if checkpoint.certified { "yes" } else { "no" }.into(),
-                if checkpoint.ok { "yes" } else { "no" }.into(),
+                yes_or_no(checkpoint.certified),
+                yes_or_no(checkpoint.ok),
             ]
         })
         .collect();

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use consortium_committee::Height;
 use consortium_datadir::keys::IDENTITY_FILE;
 use consortium_procedures::handover::Handover;
 use consortium_procedures::home::Home;
@@ -10,7 +11,7 @@ use consortium_procedures::identity::{
 };
 use consortium_procedures::{Ledger, Observer};
 
-use crate::shared::keys::Keys;
+use crate::shared::keys::{Aftermath, Keys};
 use crate::shared::membership::own_folder;
 use crate::shared::membership::submit_operation::OperationResult;
 use crate::shell::failure::{ErrorName, Failure};
@@ -64,14 +65,22 @@ pub(super) async fn run<K: Keys>(
                 retired.display()
             ));
 
-            let mut result = OperationResult::accepted("identity", height);
-            let aftermath = K::aftermath(&handed_over);
-            result.remains = aftermath.remains;
-            result.print(common)?;
-            aftermath.messages.iter().for_each(say);
-            Ok(())
+            print_replacement(common, height, K::aftermath(&handed_over))
         }
     }
+}
+
+/// Prints the result of a replacement that has finished at `height`.
+pub(super) fn print_replacement(
+    common: &Common,
+    height: Height,
+    aftermath: Aftermath,
+) -> Result<(), Failure> {
+    let mut result = OperationResult::accepted("identity", height);
+    result.remains = aftermath.remains;
+    result.print(common)?;
+    aftermath.messages.iter().for_each(say);
+    Ok(())
 }
 
 fn connect(common: &Common, reach: Reach) -> Result<Ledger, Failure> {

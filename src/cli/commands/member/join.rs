@@ -194,7 +194,7 @@ impl Applicant<'_> {
             word(Path::new(self.name)),
             failure.next
         );
-        Failure::new(failure.exit, *failure.name, failure.what, next)
+        failure.with_next(next)
     }
 }
 

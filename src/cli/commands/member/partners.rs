@@ -15,6 +15,7 @@ use consortium_procedures::partners::{self, Error, IdentityError};
 use consortium_procedures::{Ledger, name_request};
 use serde::Serialize;
 
+use crate::commands::member::identity::print_replacement;
 use crate::shared::formats;
 use crate::shared::keys::Keys;
 use crate::shared::membership::submit_operation::OperationResult;
@@ -87,7 +88,7 @@ pub(super) async fn join<K: Keys>(common: &Common, name: String) -> Result<(), F
             applicant.next_step(),
             failure.next
         );
-        Failure::new(failure.exit, *failure.name, failure.what, next)
+        failure.with_next(next)
     };
     let targets = Targets::find(common).map_err(advise)?;
     let change = partners::join(&targets, &identity, &applicant.name).await;
@@ -213,12 +214,7 @@ pub(super) async fn identity<K: Keys>(common: &Common, dir: &Path) -> Result<(),
         replaced.retired.display()
     ));
 
-    let aftermath = K::aftermath(&replaced.handed_over);
-    let mut result = OperationResult::accepted("identity", replaced.height);
-    result.remains = aftermath.remains;
-    result.print(common)?;
-    aftermath.messages.iter().for_each(say);
-    Ok(())
+    print_replacement(common, replaced.height, K::aftermath(&replaced.handed_over))
 }
 
 /// Returns the partner `name`, unless it has begun to start a member, which commands then mean.

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::commands::member::liveness;
-use crate::shell::output::{or_dash, table};
+use crate::shell::output::{or_dash, table, yes_or_no};
 
 /// A cell names this many members, and only counts the others.
 const NAMES_MAX: usize = 5;
@@ -191,7 +191,7 @@ fn shown(found: &Membership, described: &Ballots) -> String {
             member.name.clone(),
             member.status.clone(),
             member.weight.to_string(),
-            if member.seated { "yes" } else { "no" }.to_owned(),
+            yes_or_no(member.seated),
             member.addresses.join(" "),
             member.tags.join(" "),
         ]

@@ -21,7 +21,7 @@ use crate::commands::overlay::folders;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_member};
 use crate::shell::options::Common;
-use crate::shell::output::{Output, or_dash, say, table};
+use crate::shell::output::{Output, or_dash, say, table, yes_or_no};
 use crate::shell::target::Targets;
 use crate::shell::terminal::printable;
 
@@ -250,7 +250,7 @@ fn shown(listed: &Listed) -> String {
     let cells = |row: &Row| {
         vec![
             row.id.clone(),
-            if row.encrypts { "yes" } else { "no" }.into(),
+            yes_or_no(row.encrypts),
             or_dash(row.members.map(|(some, all)| format!("{some} of {all}"))),
             or_dash(row.encrypted),
             or_dash(row.decrypted),

@@ -7,7 +7,7 @@ mod event;
 mod keyring;
 mod tags;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use consortium_admin::Cluster;
@@ -60,7 +60,7 @@ pub(crate) async fn run(common: &Common, command: &OverlayCommand) -> Result<(),
 /// Returns the member directory in `--dir`, or all of them in a `dev` ledger. The list is never
 /// empty.
 fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
-    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    let dir = common.dir_or_current();
     let folders: Vec<PathBuf> = match Cluster::read(dir)? {
         Some(cluster) => cluster.all().map(|member| member.dir.clone()).collect(),
         None => vec![dir.to_owned()],

@@ -15,7 +15,7 @@ use crate::shared::verification::Found;
 use crate::shared::verification::comparison::AccusedReport;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::options::Common;
-use crate::shell::output::{Output, table};
+use crate::shell::output::{Output, table, yes_or_no};
 use crate::shell::terminal;
 
 #[derive(Default, Serialize)]
@@ -150,7 +150,7 @@ impl Verdict {
         let rows = self.evidence.iter().map(|accusation| {
             let accused = &accusation.accused;
             vec![
-                if accused.proved { "yes" } else { "no" }.to_owned(),
+                yes_or_no(accused.proved),
                 accused.name.clone(),
                 accusation.kind.to_owned(),
                 accusation.view.to_string(),

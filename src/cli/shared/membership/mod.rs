@@ -48,7 +48,7 @@ pub(crate) fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
 /// Returns the directories of the members that will vote. This is the member in `--dir`, or every
 /// member if `--dir` is a `dev` ledger.
 pub fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
-    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    let dir = common.dir_or_current();
     Ok(match Cluster::read(dir)? {
         Some(cluster) => cluster
             .members

@@ -1,6 +1,6 @@
 //! Executes the blocks of an archive for the option `--archive`, and shows the progress.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use consortium_admin::Cluster;
@@ -62,6 +62,14 @@ impl From<ReadArchiveError> for Failure {
     }
 }
 
+fn dated(header: &Header) -> String {
+    format!(
+        "block {} ({})",
+        header.height,
+        time::write(header.timestamp_us)
+    )
+}
+
 fn incomplete() -> Failure {
     let what = "the archive ends before a certificate that can prove this";
     Failure::refused(ErrorName::AboveArchive, what, ADD_BLOCKS)
@@ -110,12 +118,8 @@ impl Archive {
         while archive.advance()? {}
         archive.hide_progress();
 
-        let header = &archive.reader().state().ok_or_else(incomplete)?.header;
-        let height = header.height;
-        let time = time::write(header.timestamp_us);
-        say(format!(
-            "note: this is the archived state at block {height} ({time})"
-        ));
+        let block = dated(&archive.reader().state().ok_or_else(incomplete)?.header);
+        say(format!("note: this is the archived state at {block}"));
 
         Ok(archive)
     }
@@ -190,10 +194,10 @@ impl Archive {
 
     /// Says where the archive ends, because nothing in it shows whether its end has been cut off.
     pub(crate) fn note_end(&self) {
-        let header = self.reader().header();
-        let height = header.height;
-        let time = time::write(header.timestamp_us);
-        say(format!("note: the archive ends at block {height} ({time})"));
+        say(format!(
+            "note: the archive ends at {}",
+            dated(self.header())
+        ));
 
         if let Some(earlier) = &self.genesis.successor_of {
             say(format!(
@@ -270,7 +274,7 @@ pub fn genesis_for_archive(common: &Common) -> Result<PathBuf, Failure> {
         return Ok(file.clone());
     }
 
-    let dir = common.dir.as_deref().unwrap_or(Path::new("."));
+    let dir = common.dir_or_current();
     let beside = dir.join("genesis.json");
     match Cluster::read(dir)? {
         Some(cluster) if cluster.genesis.exists() => Ok(cluster.genesis),

@@ -98,10 +98,18 @@ impl StampOptions {
         }
 
         let objects = Objects::open(url, Access::Read)?;
+        let policy = self.policy()?;
         let faults = if report.proof.is_some() {
-            self.check_proof(&objects, url, genesis, report)?
+            let coverage = covering_stamp(
+                &objects,
+                genesis,
+                report.height,
+                report.digest,
+                policy.as_ref(),
+            )?;
+            self.check_proof(coverage, url, report)
         } else {
-            self.check_archive(&objects, url, genesis, report)?
+            self.check_archive(&objects, url, genesis, policy.as_ref(), report)?
         };
 
         report.ok = faults.is_empty();
@@ -109,16 +117,8 @@ impl StampOptions {
         Ok(())
     }
 
-    fn check_proof(
-        &self,
-        objects: &Objects,
-        url: &str,
-        genesis: &Genesis,
-        report: &mut Report,
-    ) -> Result<Vec<Found>, Failure> {
+    fn check_proof(&self, coverage: Coverage, url: &str, report: &mut Report) -> Vec<Found> {
         let height = report.height;
-        let policy = self.policy()?;
-        let coverage = covering_stamp(objects, genesis, height, report.digest, policy.as_ref())?;
         let stamp = self.describe(&coverage, height);
 
         let mut faults = Vec::new();
@@ -139,7 +139,7 @@ impl StampOptions {
         }
 
         report.time_stamp = Some(stamp);
-        Ok(faults)
+        faults
     }
 
     fn describe(&self, coverage: &Coverage, height: Height) -> ProofStamp {
@@ -213,14 +213,14 @@ impl StampOptions {
         objects: &Objects,
         url: &str,
         genesis: &Genesis,
+        policy: Option<&Policy>,
         report: &mut Report,
     ) -> Result<Vec<Found>, Failure> {
-        let policy = self.policy()?;
         let verified = BlockRef {
             height: report.height,
             digest: report.digest,
         };
-        let audit = audit_stamps(objects, genesis, verified, policy.as_ref())?;
+        let audit = audit_stamps(objects, genesis, verified, policy)?;
         if audit.stamps == 0 && policy.is_none() {
             return Ok(Vec::new());
         }

@@ -22,13 +22,18 @@ pub(crate) fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> 
     let founders = || genesis.founders.iter();
     let name = &founders().find(|founder| founder.identity == *key)?.name;
     let alike = founders().filter(|founder| founder.name.eq_ignore_ascii_case(name));
+    (alike.count() == 1 && is_listed(key, steps)).then(|| name.clone())
+}
+
+/// Returns whether the last of `steps`, if there is one, lists a member with this identity `key`.
+fn is_listed(key: &PublicKey, steps: &[Step]) -> bool {
     let lists = |step: &Step| {
         step.body
             .members
             .iter()
             .any(|member| member.identity == *key)
     };
-    (alike.count() == 1 && steps.last().is_none_or(lists)).then(|| name.clone())
+    steps.last().is_none_or(lists)
 }
 
 /// States that a transaction executed. `operation` and `result` are already in words.
@@ -42,15 +47,9 @@ pub(crate) fn transaction(
     [operation, result]: [&str; 2],
 ) -> String {
     let key = &proved.client;
-    let is_listed = |step: &Step| {
-        step.body
-            .members
-            .iter()
-            .any(|member| member.identity == *key)
-    };
     let (signer, caveat) = match (founder_of(key, genesis, steps), listed_as) {
         (Some(name), _) => (format!("The member {}", self::name(&name)), ""),
-        (None, Some(name)) if !steps.last().is_none_or(is_listed) => (
+        (None, Some(name)) if !is_listed(key, steps) => (
             format!("The key {key}, once listed as {},", terminal::quoted(name)),
             " That key has left the list of members, and this file does not show that it signed \
              before it left.",

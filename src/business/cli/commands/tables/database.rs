@@ -560,7 +560,7 @@ async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result
         .await
     {
         Ok(named) => named,
-        Err(failure) => return own.ok_or(failure),
+        Err(error) => return Ok(own.ok_or(error)?),
     };
 
     let signer = named.signers.into_iter().find(|signer| signer.key == key);

@@ -13,9 +13,8 @@ use consortium_client::Client;
 pub(crate) const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
 
 pub(crate) async fn read(targets: &Targets) -> Result<Usage, Failure> {
-    targets
-        .first(async |api, limit| api.usage(limit).await)
-        .await
+    let usage = targets.first(async |api, limit| api.usage(limit).await);
+    Ok(usage.await?)
 }
 
 /// Makes the ledger produce blocks until no removal is left, and returns the usage after that.
