@@ -104,7 +104,7 @@ impl ClientError {
 
     /// Returns whether the members no longer have the key, because its prefix is closed.
     pub fn is_closed_key(&self) -> bool {
-        matches!(self, Self::Refused { problem } if problem.code == ProblemCode::Closed)
+        self.has_code(ProblemCode::Closed)
     }
 
     /// Returns whether this is a rejection with the error `code`.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use consortium_api::{Membership, Signers, Value};
+use consortium_api::{Membership, Signers};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::member_api::{parse, value_path};
+use super::member_api::parse;
 use crate::error::malformed;
 use crate::{Api, AskError};
 
@@ -23,16 +23,6 @@ pub struct LastKnown<T> {
 
 /// These calls are for a caller that has got `not_current`, and can use an old answer.
 impl Api {
-    /// Like [`Api::value`] without a proof, from the newest state that this member has.
-    pub async fn last_known_value(
-        &self,
-        key: &[u8],
-        limit: Duration,
-    ) -> Result<LastKnown<Value>, AskError> {
-        let path = format!("{}&stale=true", value_path(key, false));
-        self.last_known(&path, limit).await
-    }
-
     /// Like [`Api::membership`], from the newest state that this member has.
     pub async fn last_known_membership(
         &self,

@@ -235,8 +235,7 @@ impl Api {
 
     /// Sends a signed grant of scopes (`POST /v1/access`).
     pub async fn add_grant(&self, grant: String, limit: Duration) -> Result<(), AskError> {
-        self.upload(Method::POST, "/v1/access", grant.into(), limit)
-            .await
+        self.post("/v1/access", grant.into(), limit).await
     }
 
     /// Returns the ledger's rules and the consents to an upgrade (`GET /v1/upgrade`).
@@ -416,21 +415,17 @@ impl Api {
         let sent = self.exchange(Method::POST, &path, group, limit + GRACE, Duration::ZERO);
         let (status, body) = sent.await?;
 
-        if status != 200
-            && let Ok(all) = serde_json::from_slice::<AllRefused>(&body)
-        {
-            let transactions = all.transactions.into_iter().map(Settled::Refused);
-            return Ok(Answers {
-                certificate: None,
-                transactions: transactions.collect(),
-                proof: None,
-            });
-        }
-        if status != 200 {
-            return Err(problem(status, &body));
+        if status == 200 {
+            return crate::connect::submit_response::parse(&body).map_err(malformed);
         }
 
-        crate::connect::submit_response::parse(&body).map_err(malformed)
+        let all =
+            serde_json::from_slice::<AllRefused>(&body).map_err(|_| problem(status, &body))?;
+        Ok(Answers {
+            certificate: None,
+            transactions: all.transactions.into_iter().map(Settled::Refused).collect(),
+            proof: None,
+        })
     }
 
     /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).
@@ -451,8 +446,7 @@ impl Api {
         order: &UserEventOrder,
         limit: Duration,
     ) -> Result<(), AskError> {
-        let body = serde_json::to_vec(order).expect("a user event should serialize to JSON");
-        self.upload(Method::POST, "/v1/overlay/events", body.into(), limit)
+        self.post("/v1/overlay/events", json_body(order), limit)
             .await
     }
 
@@ -462,30 +456,31 @@ impl Api {
         signed: &consortium_api::SignedJobReport,
         limit: Duration,
     ) -> Result<(), AskError> {
-        let body = serde_json::json!(signed).to_string().into();
-        self.upload(Method::POST, "/v1/jobs", body, limit).await
+        self.post("/v1/jobs", json_body(signed), limit).await
     }
 
     /// Sends `body` in a `PUT` request for `path`, and checks that the member has accepted it.
     pub async fn put(&self, path: &str, body: Bytes, limit: Duration) -> Result<(), AskError> {
-        self.upload(Method::PUT, path, body, limit).await
+        let answer = self.upload(Method::PUT, path, body, limit).await;
+        answer.map(|IgnoredAny| ())
     }
 
     /// Like [`Api::put`], with a `POST` request.
     pub async fn post(&self, path: &str, body: Bytes, limit: Duration) -> Result<(), AskError> {
-        self.upload(Method::POST, path, body, limit).await
+        let answer = self.upload(Method::POST, path, body, limit).await;
+        answer.map(|IgnoredAny| ())
     }
 
-    /// Sends `body`, checks that the response is successful JSON, and discards it.
-    pub(crate) async fn upload(
+    /// Sends `body`, and returns the JSON response without verifying it.
+    pub(crate) async fn upload<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
         limit: Duration,
-    ) -> Result<(), AskError> {
+    ) -> Result<T, AskError> {
         let (status, body) = self.exchange(method, path, body, limit, limit).await?;
-        parse(status, &body).map(|IgnoredAny| ())
+        parse(status, &body)
     }
 
     /// Returns the JSON response to a `GET` request for `path`, without verifying it.
@@ -538,7 +533,7 @@ impl Api {
     }
 
     /// Sends one request, and returns the status and the body of its response.
-    pub(crate) async fn exchange(
+    async fn exchange(
         &self,
         method: Method,
         path: &str,
@@ -663,6 +658,12 @@ impl Api {
             }
         }
     }
+}
+
+/// Returns `request` as the body of a `POST` request.
+pub(crate) fn json_body(request: &(impl serde::Serialize + ?Sized)) -> Bytes {
+    let body = serde_json::to_vec(request).expect("a request should serialize to JSON");
+    body.into()
 }
 
 /// Returns the path and query of [`Api::value`].

@@ -133,7 +133,7 @@ impl Members {
         F: Future<Output = Result<T, AskError>>,
     {
         let asked = |member: usize, limit| question(self.apis[member].clone(), limit);
-        self.hedge.every(self.limit, asked).await
+        self.hedge.until(self.apis.len(), self.limit, asked).await
     }
 
     /// Like [`Members::ask_all`], but asks the current members, and returns as soon as all but f of

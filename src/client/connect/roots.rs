@@ -117,8 +117,8 @@ impl Roots {
     }
 
     /// Adds the certificates in a file, for example those of a private certificate authority. The
-    /// file may contain any number of certificates in PEM, or one in DER as Windows exports it. A
-    /// certificate that is marked `CA:FALSE` is trusted only for the server that presents it.
+    /// file may contain any number of certificates in PEM. A certificate that is marked `CA:FALSE`
+    /// is trusted only for the server that presents it.
     ///
     /// # Errors
     ///

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use crate::error::bad_file;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, sha256};
@@ -80,10 +81,10 @@ impl Keystore {
             .or_else(usual)
         {
             Some(folder) => Ok(Self::at(folder)),
-            None => Err(ClientError::Home {
-                path: "~/.consortium".into(),
-                reason: "neither CONSORTIUM_HOME nor HOME is set".into(),
-            }),
+            None => Err(bad_file(
+                Path::new("~/.consortium"),
+                "neither CONSORTIUM_HOME nor HOME is set",
+            )),
         }
     }
 
@@ -110,10 +111,8 @@ impl Keystore {
             || !name.chars().all(is_allowed)
         {
             let reason =
-                "a key name must have 1 to 64 letters, digits or - _ . @, and not begin with a dot"
-                    .into();
-            let path = name.into();
-            return Err(ClientError::Home { path, reason });
+                "a key name must have 1 to 64 letters, digits or - _ . @, and not begin with a dot";
+            return Err(bad_file(Path::new(name), reason));
         }
 
         make_private(&self.folder)?;
@@ -121,7 +120,7 @@ impl Keystore {
         if !path.exists() {
             let mut seed = Zeroizing::new([0; 32]);
             let drawn = SysRng.try_fill_bytes(&mut *seed);
-            drawn.map_err(|error| failed(&path)(io::Error::other(error.to_string())))?;
+            drawn.map_err(|error| bad_file(&path, error))?;
             let text = protected::new_file(KEY_HEAD, &SecretKey::from_seed(*seed));
             create_if_absent(&path, text.map_err(failed(&path))?.as_bytes())?;
         }
@@ -170,13 +169,10 @@ impl Keystore {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed(&path)(error)),
+            Err(error) => return Err(bad_file(&path, error)),
         };
 
-        let damaged = |error: serde_json::Error| ClientError::Home {
-            path: path.clone(),
-            reason: format!("the file is damaged: {error}"),
-        };
+        let damaged = |error| bad_file(&path, format!("the file is damaged: {error}"));
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
 
@@ -293,8 +289,7 @@ pub fn name_in_store(chain: &Digest, client: &PublicKey, id: &str) -> Digest {
 }
 
 fn store_failed(reason: String) -> ClientError {
-    let path = "the store of signed transactions".into();
-    ClientError::Home { path, reason }
+    bad_file(Path::new("the store of signed transactions"), reason)
 }
 
 /// Derives a transaction's sequence number from a hash of the client's key and the idempotency
@@ -315,10 +310,8 @@ fn id_digest(client: &PublicKey, id: &str) -> Digest {
 pub fn random_bytes<const N: usize>() -> Result<[u8; N], ClientError> {
     let mut bytes = [0; N];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
-    drawn.map(|()| bytes).map_err(|error| ClientError::Home {
-        path: "random numbers".into(),
-        reason: error.to_string(),
-    })
+    drawn.map_err(|error| bad_file(Path::new("random numbers"), error))?;
+    Ok(bytes)
 }
 
 impl Kept {
@@ -342,10 +335,7 @@ pub fn read_any_key(path: &Path) -> Result<SecretKey, ClientError> {
 
 /// Reads a key file whose first line is one of `heads`.
 fn read_key(path: &Path, heads: &[&str]) -> Result<SecretKey, ClientError> {
-    let damaged = |reason: &str| ClientError::Home {
-        path: path.into(),
-        reason: reason.into(),
-    };
+    let damaged = |reason: &str| bad_file(path, reason);
 
     let file = File::open(path).map_err(failed(path))?;
     let mode = file.metadata().map_err(failed(path))?.permissions().mode() & 0o777;
@@ -410,21 +400,15 @@ pub(super) fn make_private(folder: &Path) -> Result<(), ClientError> {
     let found = fs::metadata(folder).map_err(failed(folder))?;
     let mode = found.permissions().mode() & 0o777;
     if mode & !0o700 != 0 {
-        return Err(ClientError::Home {
-            path: folder.into(),
-            reason: format!(
-                "mode {mode:04o} lets other users access the keys; run: chmod 700 {}",
-                folder.display()
-            ),
-        });
+        let reason = format!(
+            "mode {mode:04o} lets other users access the keys; run: chmod 700 {}",
+            folder.display()
+        );
+        return Err(bad_file(folder, reason));
     }
     Ok(())
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> ClientError {
-    let path = path.to_owned();
-    move |error| ClientError::Home {
-        path,
-        reason: error.to_string(),
-    }
+    move |error| bad_file(path, error)
 }

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consortium_api::{Block, Chosen, Event, EventFilter, Problem, ProblemCode};
-use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 
 use super::freshness::first_proof;
@@ -376,8 +375,7 @@ impl EventVerifier {
     /// Returns the fault threshold f, but at least 1. We do not rely on f = 0, because the
     /// committee may have grown and a faulty member may be hiding that change from us.
     pub(crate) fn faults(&self) -> usize {
-        let listed = Sizes::of(self.apis.len().max(1)).f;
-        self.rules.faults().max(listed).max(1)
+        self.rules.faults_among(self.apis.len()).max(1)
     }
 
     /// Returns a verifier for the same ledger that asks other members.

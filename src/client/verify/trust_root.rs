@@ -32,7 +32,10 @@ use crate::{AskError, ClientError, Keystore};
 #[derive(Clone, Debug)]
 pub struct TrustRoot {
     chain: Digest,
-    trust: Trust,
+    /// Every view that has been verified from the genesis file, if there is one.
+    views: Option<Arc<Mutex<KnownViews>>>,
+    /// The number of faulty members to tolerate without a genesis file.
+    assumed_faults: usize,
     genesis: Option<Arc<Genesis>>,
     checked: VerifiedCache,
     has_short_proofs: bool,
@@ -40,14 +43,6 @@ pub struct TrustRoot {
     file: Option<Arc<ViewFile>>,
     /// Whether views were loaded from that file.
     is_resumed: bool,
-}
-
-#[derive(Clone, Debug)]
-enum Trust {
-    /// The genesis file and every view that has been verified from it.
-    Proved(Arc<Mutex<KnownViews>>),
-    /// There is no genesis file. Contains the number of faulty members to tolerate.
-    Unchecked(usize),
 }
 
 impl TrustRoot {
@@ -60,7 +55,7 @@ impl TrustRoot {
         let views = ViewChain::of(genesis).map_err(unproved)?;
         let chain = *views.chain();
         Ok(Self {
-            trust: Trust::Proved(Arc::new(Mutex::new(KnownViews::new(views)))),
+            views: Some(Arc::new(Mutex::new(KnownViews::new(views)))),
             genesis: Some(Arc::new(genesis.clone())),
             ..Self::unchecked(chain, 1)
         })
@@ -73,7 +68,8 @@ impl TrustRoot {
     pub fn unchecked(chain: Digest, members_count: usize) -> Self {
         Self {
             chain,
-            trust: Trust::Unchecked(Sizes::of(members_count.max(1)).f),
+            views: None,
+            assumed_faults: Sizes::of(members_count.max(1)).f,
             genesis: None,
             checked: VerifiedCache::default(),
             has_short_proofs: false,
@@ -123,10 +119,7 @@ impl TrustRoot {
     }
 
     fn views(&self) -> Option<MutexGuard<'_, KnownViews>> {
-        match &self.trust {
-            Trust::Proved(views) => Some(lock(views)),
-            Trust::Unchecked(_) => None,
-        }
+        self.views.as_deref().map(lock)
     }
 
     /// Returns which steps a proof from `view` must contain.
@@ -192,15 +185,18 @@ impl TrustRoot {
 
     /// Returns f, the number of faulty members that the newest verified committee tolerates.
     pub fn faults(&self) -> usize {
-        match &self.trust {
-            Trust::Proved(views) => lock(views).newest().view.sizes().f,
-            Trust::Unchecked(faults) => *faults,
-        }
+        self.sizes().f
+    }
+
+    /// Like [`TrustRoot::faults`], but at least as many as a committee of `listed` members tolerates,
+    /// because the committee may have grown.
+    pub(crate) fn faults_among(&self, listed: usize) -> usize {
+        self.faults().max(Sizes::of(listed.max(1)).f)
     }
 
     /// Returns whether responses are verified against a genesis file.
     pub fn is_checked(&self) -> bool {
-        matches!(self.trust, Trust::Proved(_))
+        self.views.is_some()
     }
 
     /// Returns the genesis file, if there is one.
@@ -226,18 +222,16 @@ impl TrustRoot {
     /// Returns whether `view` is newer than every view (committee epoch) that this client has
     /// verified.
     pub(crate) fn is_behind(&self, view: ViewId) -> bool {
-        match &self.trust {
-            Trust::Proved(views) => lock(views).newest().view.id() < view,
-            Trust::Unchecked(_) => false,
-        }
+        self.views()
+            .is_some_and(|views| views.newest().view.id() < view)
     }
 
     /// Returns the sizes of the newest verified committee, or else of the smallest committee that
     /// tolerates as many faults as these rules.
     pub fn sizes(&self) -> Sizes {
-        match &self.trust {
-            Trust::Proved(views) => lock(views).newest().view.sizes(),
-            Trust::Unchecked(faults) => Sizes::of(3 * faults + 1),
+        match self.views() {
+            Some(views) => views.newest().view.sizes(),
+            None => Sizes::of(3 * self.assumed_faults + 1),
         }
     }
 
@@ -258,10 +252,8 @@ impl TrustRoot {
 
     /// Returns whether `member` is on the newest verified committee, so that its replies count.
     pub(crate) fn is_on_committee(&self, member: &MemberId) -> bool {
-        match &self.trust {
-            Trust::Proved(views) => lock(views).newest().view.seat_of(member).is_some(),
-            Trust::Unchecked(_) => true,
-        }
+        self.views()
+            .is_none_or(|views| views.newest().view.seat_of(member).is_some())
     }
 
     /// Checks that `certificate` is a valid block certificate for `height` or a later block.
@@ -277,7 +269,7 @@ impl TrustRoot {
                  later one",
             ));
         }
-        let Trust::Proved(views) = &self.trust else {
+        let Some(views) = &self.views else {
             return Ok(());
         };
 
@@ -371,8 +363,8 @@ impl TrustRoot {
         shown(proof, genesis, self)
     }
 
-    /// Verifies the certificate of `proof`, and returns the state root in its header.
-    pub(crate) fn certified_root(&self, proof: &StateProof) -> Result<Digest, ClientError> {
+    /// Verifies the certificate of an anchor or any other state proof, and returns its state root.
+    pub fn anchor_root(&self, proof: &StateProof) -> Result<Digest, ClientError> {
         let genesis = self
             .genesis()
             .ok_or_else(|| unproved("no genesis document"))?;
@@ -392,11 +384,6 @@ impl TrustRoot {
         })?;
 
         header.state.ok_or_else(|| unproved(ProofError::NoState))
-    }
-
-    /// Verifies the certificate of an anchor or any other state proof, and returns its state root.
-    pub fn anchor_root(&self, anchor: &StateProof) -> Result<Digest, ClientError> {
-        self.certified_root(anchor)
     }
 
     /// Checks that `proof` is for one of the transactions that this client has `sent`, and that
@@ -495,7 +482,7 @@ impl TrustRoot {
             is_whole,
         };
         let by_address = MemberId(Digest::of(Domain::Member, &member.to_le_bytes()));
-        let Trust::Proved(views) = &self.trust else {
+        let Some(views) = &self.views else {
             return Ok(claim(by_address, false));
         };
         let Some(reply) = reply else {
@@ -596,7 +583,7 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
         }
         Proof::State(proof) => {
             let header = &proof.header;
-            let root = trust.certified_root(proof)?;
+            let root = trust.anchor_root(proof)?;
             let registry = Registry::standard().map_err(unproved)?;
             let plugin = registry.get(genesis.parameters.application_name());
             let plugin = plugin.map_err(unproved)?;

@@ -9,7 +9,7 @@ use hyper::Method;
 
 use super::dry_runs::common;
 use crate::connect::denial::is_denial;
-use crate::connect::member_api::parse;
+use crate::connect::member_api::json_body;
 use crate::read::withheld::since;
 use crate::{Api, AskError, Client, ClientError, Shared};
 
@@ -21,10 +21,8 @@ impl Api {
         request: &DryRunRequest,
         limit: Duration,
     ) -> Result<DryRun, AskError> {
-        let body = serde_json::to_vec(request).expect("a request should serialize to JSON");
-        let sent = self.exchange(Method::POST, "/v1/dry-run", body.into(), limit, limit);
-        let (status, body) = sent.await?;
-        parse(status, &body)
+        self.upload(Method::POST, "/v1/dry-run", json_body(request), limit)
+            .await
     }
 }
 

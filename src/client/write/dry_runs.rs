@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::{DryRun, DryRunRequest};
-use consortium_committee::{Height, Sizes};
+use consortium_committee::Height;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::Method;
 
 use crate::connect::batcher::{Answers, BATCH_MAX, Batcher, is_about_route};
 use crate::connect::gather::{Next, Patience, Response, gather};
-use crate::connect::member_api::parse;
+use crate::connect::member_api::json_body;
 use crate::read::withheld::since;
-use crate::{Api, AskError, ClientError, Shared};
+use crate::{ClientError, Shared};
 
 /// The time after which the operations of a batch are tried alone instead.
 const BATCH_LIMIT: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ impl Shared {
                 lacks_route: true,
             };
         }
-        let faults = self.rules.faults().max(Sizes::of(apis.len()).f);
+        let faults = self.rules.faults_among(apis.len());
         let needed = apis.len().min(faults + 1);
 
         let known = self.known_height();
@@ -63,11 +63,10 @@ impl Shared {
                 let heights = results.iter().map(|result| result.height);
                 heights.min().unwrap_or(Height(0))
             };
-            since(
-                known,
-                move || apis[member].dry_runs(requests, limit),
-                oldest,
-            )
+            let send = move || {
+                apis[member].upload(Method::POST, "/v1/dry-runs", json_body(requests), limit)
+            };
+            since(known, send, oldest)
         };
 
         let mut tally = Tally::new(requests.len(), needed);
@@ -98,19 +97,6 @@ impl Shared {
             each: agreed.map(|result| result.map(Ok)).collect(),
             lacks_route,
         }
-    }
-}
-
-impl Api {
-    async fn dry_runs(
-        &self,
-        requests: &[DryRunRequest],
-        limit: Duration,
-    ) -> Result<Vec<DryRun>, AskError> {
-        let body = serde_json::to_vec(requests).expect("a request should serialize to JSON");
-        let sent = self.exchange(Method::POST, "/v1/dry-runs", body.into(), limit, limit);
-        let (status, body) = sent.await?;
-        parse(status, &body)
     }
 }
 

@@ -30,6 +30,7 @@ use futures_util::future::try_join;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::late::too_late;
 use super::queue::{Job, JobId};
 use super::retry::decision::is_taken;
 use super::route::denied_too_late;
@@ -96,7 +97,7 @@ impl Shared {
         if genesis.is_some_and(|genesis| genesis.rules().has(Feature::LastingIds)) {
             return self.refresh_height().await;
         }
-        self.ask_height_since(began_at).await
+        self.share_survey(Some(began_at)).await
     }
 
     fn sign_with_id(&self, id: &str, operation: Bytes, expiry: Height) -> Kept {
@@ -135,7 +136,8 @@ impl Client {
         let saved = find_saved()?;
         let is_repeated = saved.is_some();
         if !is_repeated && shared.is_late_retry(keystore, id) {
-            return Box::pin(shared.answer_late(id, operation)).await;
+            // Signing such an old id again could execute it twice.
+            return Box::pin(shared.recalled_or(too_late(), id, operation)).await;
         }
 
         let height = async {
@@ -173,7 +175,8 @@ impl Client {
             return Err(refusal);
         };
         if saved.operation != Digest::of(Domain::Operation, &operation) {
-            return Box::pin(shared.answer_unlike_saved(id, operation.clone())).await;
+            let recalled = shared.recalled_or(ClientError::Conflict, id, operation.clone());
+            return Box::pin(recalled).await;
         }
         if refusal == ClientError::Conflict {
             return Err(refusal);

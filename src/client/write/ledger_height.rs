@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::{ProblemCode, Status};
-use consortium_committee::{Height, Sizes, ViewId};
+use consortium_committee::{Height, ViewId};
 use tokio::time::{Instant, sleep};
 
 use super::known_members::KnownMembers;
@@ -97,14 +97,6 @@ impl Shared {
         self.share_survey(None).await
     }
 
-    /// Updates the known height from requests that are sent after `since`.
-    pub(crate) async fn ask_height_since(
-        self: &Arc<Self>,
-        since: Instant,
-    ) -> Result<(), ClientError> {
-        self.share_survey(Some(since)).await
-    }
-
     /// Waits until the ledger seems to have a block, so that a request for a proof creates none.
     pub async fn until_not_empty(&self) {
         let has_changed_view = self.rules.is_checked() && !self.rules.is_behind(ViewId(1));
@@ -114,9 +106,12 @@ impl Shared {
         }
     }
 
-    /// Asks for the height, unless a concurrent call does so. Without `since`, any recent height
-    /// is enough.
-    async fn share_survey(self: &Arc<Self>, since: Option<Instant>) -> Result<(), ClientError> {
+    /// Updates the known height from requests that are sent after `since`, unless a concurrent call
+    /// does so. Without `since`, any recent height is enough.
+    pub(super) async fn share_survey(
+        self: &Arc<Self>,
+        since: Option<Instant>,
+    ) -> Result<(), ClientError> {
         let shared = Arc::clone(self);
         let start = Instant::now();
 
@@ -312,7 +307,7 @@ impl Shared {
         }
 
         // The response may have revealed a larger committee.
-        survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
+        survey.faults = self.rules.faults_among(survey.listed);
         let first = members.stats.member_order().preferred();
         let mut distances = survey.responsive.values();
         let has_choice = survey.responsive.contains_key(&first)

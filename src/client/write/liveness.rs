@@ -37,7 +37,6 @@ pub(crate) struct Liveness {
     probes: Arc<Mutex<Probes>>,
 }
 
-#[derive(Debug)]
 struct Probes {
     members: Vec<Probe>,
     /// The moving average of the probes' response times.
@@ -46,7 +45,7 @@ struct Probes {
     suspects_fetched_at: Option<Instant>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 struct Probe {
     /// When the member was last probed.
     asked: Option<Instant>,
@@ -241,12 +240,6 @@ impl Liveness {
 
     fn probes(&self) -> MutexGuard<'_, Probes> {
         lock(&self.probes)
-    }
-}
-
-impl std::fmt::Debug for Liveness {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.probes.fmt(f)
     }
 }
 

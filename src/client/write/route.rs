@@ -48,7 +48,6 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUTS_MAX: u32 = 3;
 
 /// What the client knows about the members, shared by all submissions in flight.
-#[derive(Debug)]
 pub(crate) struct MemberStats {
     member_order: Mutex<MemberOrder>,
     resend_timer: Mutex<ResendTimer>,
@@ -377,9 +376,7 @@ impl<'a> Routing<'a> {
                 Assessment::Deferred(None, "no response".into())
             }
             Err(AskError::Broken(reason)) => {
-                self.last = Some(ClientError::Unreachable {
-                    reason: reason.clone(),
-                });
+                self.last = Some(ClientError::Unreachable { reason });
                 self.stats
                     .member_order()
                     .failed(member, Instant::now(), None);
@@ -394,13 +391,10 @@ impl<'a> Routing<'a> {
             }
         };
 
-        match assessment {
-            Assessment::Counted => self.counted.push(member),
-            Assessment::Deferred(..) | Assessment::Invalid(_) => self.failed.push(member),
-        }
         let mut member_order = self.stats.member_order();
         match assessment {
             Assessment::Counted => {
+                self.counted.push(member);
                 member_order.answered(member);
                 member_order.leave_if_slow(member, asked.elapsed());
                 drop(member_order);
@@ -417,10 +411,12 @@ impl<'a> Routing<'a> {
                 }
             }
             Assessment::Deferred(after_ms, reason) => {
+                self.failed.push(member);
                 member_order.failed(member, Instant::now(), after_ms);
                 self.last = Some(timed_out(Duration::ZERO, reason));
             }
             Assessment::Invalid(error) => {
+                self.failed.push(member);
                 member_order.failed(member, Instant::now(), None);
                 self.last = Some(error);
             }

@@ -11,7 +11,6 @@ use std::time::Duration;
 use consortium_blocks::{
     Feature, GROUP_TRANSACTIONS_MAX, SHARED_SIGNATURE_BYTES_MAX, SignedGroup, Transaction,
 };
-use consortium_committee::Sizes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -78,7 +77,7 @@ impl Shared {
         let is_done = Arc::clone(&self.upgrade.is_done);
 
         // One faulty member must not make the client sign what the others reject.
-        let faults = self.rules.faults().max(Sizes::of(apis.len().max(1)).f);
+        let faults = self.rules.faults_among(apis.len());
         let needed = (faults + 1).min(apis.len()).max(1);
 
         tokio::spawn(async move {

@@ -15,13 +15,13 @@ use consortium_api::statements::{
 use consortium_api::{Problem, ProblemCode};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_keyfiles::trust::ServerCheck;
-use ring::rand::{SecureRandom, SystemRandom};
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::time::Instant;
 
 use crate::connect::http::ConnectionPool;
 use crate::error::malformed;
+use crate::keystore::random_bytes;
 use crate::{Api, AskError, Credentials, Roots, other_ledger};
 
 /// The lifetime of a token. An event stream has to be resumed when its token expires.
@@ -84,9 +84,8 @@ pub(super) fn anonymous(url: &str) -> Result<ConnectionPool, AskError> {
 }
 
 async fn greet(url: &str, chain: &Digest) -> Result<(PublicKey, Greeting), AskError> {
-    let mut nonce = Digest::ZERO;
-    let filled = SystemRandom::new().fill(&mut nonce.0);
-    filled.map_err(|_| AskError::Broken("the system provides no randomness".into()))?;
+    let nonce = random_bytes().map(Digest);
+    let nonce = nonce.map_err(|_| AskError::Broken("the system provides no randomness".into()))?;
 
     let api = Api::of_pool(anonymous(url)?, None);
     let path = format!("/v1/identity?nonce={nonce}");

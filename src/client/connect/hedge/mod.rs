@@ -111,20 +111,8 @@ impl Hedge {
         found.ok_or_else(|| denials.conclude(self.count, best_error))
     }
 
-    /// Asks all members concurrently, and returns their responses in member order. Once f + 1
-    /// members have succeeded, waits only briefly for the others.
-    pub(crate) async fn every<T, F>(
-        &self,
-        limit: Duration,
-        question: impl Fn(usize, Duration) -> F,
-    ) -> Vec<Result<T, AskError>>
-    where
-        F: Future<Output = Result<T, AskError>>,
-    {
-        self.until(self.count, limit, question).await
-    }
-
-    /// Like [`Hedge::every`], but returns as soon as `enough` members have succeeded.
+    /// Asks all members concurrently until `enough` have succeeded, and returns their responses in
+    /// member order. Once f + 1 members have succeeded, waits only briefly for the others.
     pub(crate) async fn until<T, F>(
         &self,
         enough: usize,

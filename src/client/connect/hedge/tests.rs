@@ -142,7 +142,7 @@ async fn who_was_silent_is_not_asked_first_again_and_waits_are_measured() {
 async fn all_are_asked_side_by_side_and_a_silent_one_is_passed_over() {
     let (hedge, acts) = (Hedge::new(4), [Silent, Answers(5), Answers(9), Silent]);
     hedge
-        .every(LIMIT, |member, _| act(member, acts[member]))
+        .until(4, LIMIT, |member, _| act(member, acts[member]))
         .await;
     assert_eq!(
         first(&hedge, acts).await,
@@ -166,7 +166,7 @@ async fn all_are_asked_side_by_side_and_a_silent_one_is_passed_over() {
     ] {
         let start = Instant::now();
         let answers = Hedge::new(4)
-            .every(LIMIT, |member, _| act(member, acts[member]))
+            .until(4, LIMIT, |member, _| act(member, acts[member]))
             .await;
         let heard: Vec<bool> = answers.iter().map(Result::is_ok).collect();
         assert_eq!(heard, answered, "{acts:?}");

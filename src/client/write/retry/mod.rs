@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use self::decision::{Likeness, Verdict, decide, depends_on_state, in_doubt, is_taken};
 use self::probe::Recalled;
 use self::trace::Trace;
-use crate::{ClientError, Keystore, Shared, too_late};
+use crate::{ClientError, Keystore, Shared};
 
 impl Shared {
     /// Returns the first result of a write that must not be signed, because a former key has used
@@ -45,24 +45,6 @@ impl Shared {
         };
         let first = Box::pin(self.recalled_or(error, id, operation.clone())).await?;
         Ok(Some(first))
-    }
-
-    /// Answers a write whose id is so old that signing it again could execute it twice.
-    pub(super) async fn answer_late(
-        self: &Arc<Self>,
-        id: &str,
-        operation: Bytes,
-    ) -> Result<Submitted, ClientError> {
-        self.recalled_or(too_late(), id, operation).await
-    }
-
-    /// Answers a write whose id is saved with other bytes.
-    pub(super) async fn answer_unlike_saved(
-        self: &Arc<Self>,
-        id: &str,
-        operation: Bytes,
-    ) -> Result<Submitted, ClientError> {
-        self.recalled_or(ClientError::Conflict, id, operation).await
     }
 
     /// Answers a write that the members have refused, because a former key has executed the same
@@ -117,7 +99,7 @@ impl Shared {
 
     /// Asks whether `operation` has executed with `id`, without letting it execute. Fails with
     /// `error` if the members do not know the id.
-    async fn recalled_or(
+    pub(super) async fn recalled_or(
         self: &Arc<Self>,
         error: ClientError,
         id: &str,

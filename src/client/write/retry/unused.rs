@@ -5,7 +5,6 @@
 //! write looks its id up by itself.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use consortium_api::IdOfKey;
 use consortium_crypto::PublicKey;
@@ -15,8 +14,8 @@ use tokio::time::Instant;
 
 use super::former_keys::Support;
 use crate::connect::batcher::{Answers, Batcher};
-use crate::connect::member_api::parse;
-use crate::{Api, AskError, Shared, sequence_of};
+use crate::connect::member_api::json_body;
+use crate::{AskError, Shared, sequence_of};
 
 /// The questions that are waiting to be sent. Each has the names of one id under some former keys.
 pub(crate) type Questions = Arc<Batcher<Vec<IdOfKey>, bool>>;
@@ -58,9 +57,10 @@ impl Shared {
         let names = &questions.concat();
         let ask = |member: usize, limit| async move {
             let Some(api) = apis.get(member) else {
-                return Ok(Vec::new());
+                return Ok(Vec::<bool>::new());
             };
-            match api.used_ids(names, limit).await {
+            let used = api.upload(Method::POST, "/v1/used-ids", json_body(names), limit);
+            match used.await {
                 // An earlier release or a proxy lacks the route. Such an answer clears no id.
                 Err(AskError::Problem(problem)) if !problem.passes() => Ok(Vec::new()),
                 Err(AskError::Malformed(_)) => Ok(Vec::new()),
@@ -84,14 +84,5 @@ impl Shared {
             first = range.end;
         }
         unused
-    }
-}
-
-impl Api {
-    async fn used_ids(&self, ids: &[IdOfKey], limit: Duration) -> Result<Vec<bool>, AskError> {
-        let body = serde_json::to_vec(ids).expect("ids should serialize to JSON");
-        let sent = self.exchange(Method::POST, "/v1/used-ids", body.into(), limit, limit);
-        let (status, body) = sent.await?;
-        parse(status, &body)
     }
 }
