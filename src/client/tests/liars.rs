@@ -66,21 +66,11 @@ const LIES: [(&str, Lie); 11] = [
     }),
 ];
 
-/// A world in which the member that is asked first does this, and the others are well.
-fn first_acts(acts: Acts, alter: impl FnOnce(&mut World)) -> Arc<World> {
-    let mut all = [Acts::After(5); 4];
-    all[first_asked(&World::new(all))] = acts;
-    let mut world = World::new(all);
-    alter(Arc::get_mut(&mut world).expect("nobody else has it yet"));
-    world
-}
-
 #[tokio::test(start_paused = true)]
 async fn one_liar_beside_a_certificate_that_holds_is_not_believed() {
     for (name, lie) in LIES {
-        let world = first_acts(Acts::Lies(lie), |_| {});
-        let client = world.client(Options::default());
-        let result = client.submit(OPERATION, Wait::Durable).await;
+        let world = first_differs(Acts::Lies(lie), Acts::After(5));
+        let result = world.write(Wait::Durable).await;
         let result = result.unwrap_or_else(|error| panic!("{name}: {error}"));
         let truth = world.transaction_of(0, result.sequence);
         let (truth, _) = truth.expect("it was sent");
@@ -98,15 +88,9 @@ async fn one_liar_beside_a_certificate_that_holds_is_not_believed() {
 #[tokio::test(start_paused = true)]
 async fn where_all_lie_nothing_is_told() {
     for (name, lie) in LIES.into_iter().skip(1) {
-        let world = World::new([Acts::Lies(lie); 4]);
-        let options = Options {
-            limit: Duration::from_secs(1),
-            ..Options::default()
-        };
-        let result = world.client(options).submit(OPERATION, Wait::Durable).await;
-        if let Ok(result) = result {
-            panic!("{name}: {result:?}");
-        }
+        let client = World::new([Acts::Lies(lie); 4]).client_with_limit(1_000);
+        let result = client.submit(OPERATION, Wait::Durable).await;
+        assert!(result.is_err(), "{name}: {result:?}");
     }
 }
 
@@ -128,10 +112,7 @@ async fn one_certificate_and_one_path_prove_a_whole_group() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_gives_no_path_is_asked_for_a_proof_and_nothing_is_sent_again() {
     let world = World::new([Acts::GivesNoPath; 4]);
-    let result = world
-        .client(Options::default())
-        .submit(OPERATION, Wait::Durable)
-        .await;
+    let result = world.write(Wait::Durable).await;
     assert_eq!(result.expect("it is proved").persistence, Wait::Durable);
     assert_eq!(world.sent().len(), 1);
 }
@@ -153,10 +134,9 @@ async fn a_large_group_without_a_path_is_believed_once_f_and_one_members_say_the
 
 #[tokio::test(start_paused = true)]
 async fn what_another_group_executed_before_is_proved_with_that_group() {
-    let secret = SecretKey::from_seed([9; 32]);
+    let secret = secret();
     for (operation, is_ours) in [(OPERATION, true), (Bytes::from_static(b"another"), false)] {
-        let folder = tempfile::tempdir().expect("a folder");
-        let keystore = Keystore::at(folder.path().join("home"));
+        let (_folder, keystore) = new_keystore();
         let mut world = World::new([Acts::After(5); 4]);
         let transaction = Transaction {
             sequence: sequence_of(&secret.public(), "order-17"),
@@ -165,11 +145,7 @@ async fn what_another_group_executed_before_is_proved_with_that_group() {
         };
         let earlier = SignedGroup::sign(&world.genesis.chain(), &secret, &[transaction]);
         Arc::get_mut(&mut world).expect("alone").earlier = Some(earlier);
-        let options = Options {
-            limit: Duration::from_secs(1),
-            ..Options::default()
-        };
-        let client = world.client(options);
+        let client = world.client_with_limit(1_000);
         let result = client
             .submit_named(&keystore, "order-17", OPERATION, Wait::Durable)
             .await;
@@ -207,12 +183,11 @@ impl Transport for Plain {
 #[tokio::test(start_paused = true)]
 async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
     for (acts, members) in [(Acts::GivesNoPath, 2), (Acts::Lies(LIES[0].1), 3)] {
-        let world = first_acts(acts, |_| {});
+        let world = first_differs(acts, Acts::After(5));
         let rules = TrustRoot::of(&world.genesis).expect("a view");
-        let secret = SecretKey::from_seed([9; 32]);
         let plain = Arc::new(Plain(Arc::clone(&world)));
         let parameters = &world.genesis.parameters;
-        let client = Client::new(plain, rules, parameters, secret, Options::default());
+        let client = Client::new(plain, rules, parameters, secret(), Options::default());
         let result = client
             .submit(OPERATION, Wait::Durable)
             .await
@@ -236,11 +211,9 @@ async fn a_result_that_is_told_cut_is_believed_as_f_and_one_show_it() {
         (Acts::Lies(lie), 256, 300),
         (Acts::After(5), 300, 300),
     ] {
-        let world = first_acts(acts, |world| world.result = (&LONG, shown));
-        let result = world
-            .client(Options::default())
-            .submit(OPERATION, Wait::Executed)
-            .await;
+        let mut world = first_differs(acts, Acts::After(5));
+        Arc::get_mut(&mut world).expect("alone").result = (&LONG, shown);
+        let result = world.write(Wait::Executed).await;
         let result = result.expect("they agree").result.expect("a result");
         assert_eq!((result.code, result.value.len()), (0, want));
     }
@@ -255,7 +228,7 @@ async fn a_proof_comes_from_another_member_where_the_first_one_hangs() {
         .await
         .expect("proved");
     let (last, ..) = *world.sent().last().expect("it was sent");
-    world.acts.lock().expect("no test panics here")[last] = Acts::Hangs;
+    lock(&world.acts)[last] = Acts::Hangs;
     let (start, limit) = (Instant::now(), Duration::from_secs(9));
     let proof = client.prove(&result, Some(&world.genesis), limit).await;
     assert!(matches!(proof, Ok(Proof::Transaction(_))), "{proof:?}");
@@ -268,8 +241,7 @@ async fn one_rejection_leaves_the_outcome_open_even_if_the_other_members_deny_ac
         let mut acts = [Acts::Denies; 4];
         acts[liar] = Acts::Refuses(409, None);
         let world = World::rotated(acts, 0, |world| world.listed = listed);
-        let client = world.client(Options::default());
-        let result = client.submit(OPERATION, Wait::Durable).await;
+        let result = world.write(Wait::Durable).await;
         let Err(ClientError::TimedOut { last, .. }) = result else {
             panic!("member {liar} of {listed}: {result:?}");
         };

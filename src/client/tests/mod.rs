@@ -94,9 +94,9 @@ struct World {
 
 impl World {
     fn new(acts: [Acts; 4]) -> Arc<Self> {
-        let secret = |kind: u8, number: u8| SecretKey::from_seed([kind * 16 + number; 32]);
-        let identities: Vec<_> = (0..4).map(|n| secret(1, n)).collect();
-        let seats = (0..4).map(|n| secret(2, n));
+        let key = |kind: u8, number: u8| SecretKey::from_seed([kind * 16 + number; 32]);
+        let identities: Vec<_> = (0..4).map(|n| key(1, n)).collect();
+        let seats = (0..4).map(|n| key(2, n));
         let founders = identities.iter().zip(seats).enumerate();
         let founders = founders.map(|(number, (identity, seat))| Founder {
             name: format!("member-{number}"),
@@ -146,14 +146,30 @@ impl World {
 
     fn client(self: &Arc<Self>, options: Options) -> Client {
         let rules = TrustRoot::of(&self.genesis).expect("the document makes a view");
-        // The first byte of this key's public half decides who is asked first.
-        let secret = SecretKey::from_seed([9; 32]);
-        let world: Arc<dyn Transport> = Arc::clone(self) as Arc<dyn Transport>;
-        Client::new(world, rules, &self.genesis.parameters, secret, options)
+        Client::new(
+            self.clone(),
+            rules,
+            &self.genesis.parameters,
+            secret(),
+            options,
+        )
+    }
+
+    fn client_with_limit(self: &Arc<Self>, limit_ms: u64) -> Client {
+        self.client(Options {
+            limit: Duration::from_millis(limit_ms),
+            ..Options::default()
+        })
+    }
+
+    /// Submits the operation with a new client.
+    async fn write(self: &Arc<Self>, wait: Wait) -> Result<Submitted, ClientError> {
+        let client = self.client(Options::default());
+        client.submit(OPERATION, wait).await
     }
 
     fn sent(&self) -> Vec<(usize, Bytes, Instant)> {
-        self.sent.lock().expect("no test panics here").clone()
+        lock(&self.sent).clone()
     }
 
     /// How many transactions each group held that was sent, repeats aside.
@@ -348,13 +364,11 @@ impl Transport for World {
     }
 
     fn submit(&self, member: usize, group: Bytes, wait: Wait, _: Duration) -> Asked<'_, Answers> {
-        let acts = self.acts.lock().expect("no test panics here")[member];
-        let mut sent = self.sent.lock().expect("no test panics here");
-        sent.push((member, group.clone(), Instant::now()));
+        let acts = lock(&self.acts)[member];
+        lock(&self.sent).push((member, group.clone(), Instant::now()));
         Box::pin(async move {
             if self.transactions(&group)[0].expiry == Height(0) {
-                let problem = Problem::new(410, ProblemCode::Expired, "expired", "help");
-                return Err(AskError::Problem(problem));
+                return refusal(410, ProblemCode::Expired, "expired");
             }
 
             let mut answers = self.answers(member, &group, wait);
@@ -376,15 +390,8 @@ impl Transport for World {
                 }
                 Acts::Silent | Acts::Hangs => std::future::pending().await,
                 Acts::Gone => return Err(AskError::Broken("connection refused".into())),
-                Acts::Denies => {
-                    let problem =
-                        Problem::new(401, ProblemCode::Unauthenticated, "expired", "help");
-                    return Err(AskError::Problem(problem));
-                }
-                Acts::LacksValue => {
-                    let problem = Problem::new(422, ProblemCode::ValueMissing, "missing", "help");
-                    return Err(AskError::Problem(problem));
-                }
+                Acts::Denies => return refusal(401, ProblemCode::Unauthenticated, "expired"),
+                Acts::LacksValue => return refusal(422, ProblemCode::ValueMissing, "missing"),
                 Acts::Refuses(status, retry_after_ms) => {
                     return Err(AskError::Problem(Problem {
                         retry_after_ms,
@@ -403,35 +410,29 @@ impl Transport for World {
         _: Duration,
     ) -> Asked<'_, consortium_api::Transaction> {
         let (_, sequence) = name;
-        let acts = self.acts.lock().expect("no test panics here")[member];
+        let acts = lock(&self.acts)[member];
         let found = match acts {
             Acts::After(_) | Acts::GivesNoPath => self.transaction_of(member, sequence),
             Acts::Hangs => return Box::pin(std::future::pending()),
             Acts::Denies | Acts::LacksValue => None,
             Acts::Silent | Acts::Refuses(..) | Acts::Gone | Acts::Forges | Acts::Lies(_) => None,
         };
-        let none =
-            || AskError::Problem(Problem::new(404, ProblemCode::NotFound, "unknown", "help"));
-        let result = found
-            .ok_or_else(none)
-            .map(|(submitted, proof)| consortium_api::Transaction {
-                submitted: Submitted {
-                    certificate: Some(proof.certificate.clone()),
-                    ..submitted
-                },
-                proof: Some(Proof::Transaction(proof)),
-            });
-        Box::pin(std::future::ready(result))
+        let Some((mut submitted, proof)) = found else {
+            return Box::pin(async { refusal(404, ProblemCode::NotFound, "unknown") });
+        };
+        submitted.certificate = Some(proof.certificate.clone());
+        let proof = Some(Proof::Transaction(proof));
+        Box::pin(async { Ok(consortium_api::Transaction { submitted, proof }) })
     }
 
     fn suspects(&self, _: usize) -> Asked<'_, Vec<MemberId>> {
-        let suspects = self.suspects.lock().expect("no test panics here");
+        let suspects = lock(&self.suspects);
         let id = |member: &usize| MemberId::of(&self.identities[*member].public());
         Box::pin(std::future::ready(Ok(suspects.iter().map(id).collect())))
     }
 
     fn status(&self, member: usize) -> Asked<'_, Status> {
-        let acts = self.acts.lock().expect("no test panics here")[member];
+        let acts = lock(&self.acts)[member];
         if matches!(acts, Acts::Hangs) {
             return Box::pin(std::future::pending());
         }
@@ -546,11 +547,7 @@ async fn a_lone_submission_goes_at_once_and_what_waits_goes_together() {
 
 #[tokio::test(start_paused = true)]
 async fn silence_makes_another_member_get_the_same_bytes() {
-    let mut world = World::new([Acts::Silent; 4]);
-    let first = first_asked(&world);
-    let mut acts = [Acts::After(10); 4];
-    acts[first] = Acts::Silent;
-    world = World::new(acts);
+    let world = first_differs(Acts::Silent, Acts::After(10));
     let client = world.client(Options::default());
     let result = client.submit(OPERATION, Wait::Durable).await;
     assert_eq!(result.expect("another answers").persistence, Wait::Durable);
@@ -566,18 +563,40 @@ async fn silence_makes_another_member_get_the_same_bytes() {
     assert_eq!(world.sent().len(), 3);
 }
 
-fn first_asked(_: &World) -> usize {
-    usize::from(SecretKey::from_seed([9; 32]).public().as_bytes()[0]) % 4
+/// Returns the client's key.
+fn secret() -> SecretKey {
+    SecretKey::from_seed([9; 32])
+}
+
+fn first_asked() -> usize {
+    usize::from(secret().public().as_bytes()[0]) % 4
+}
+
+/// Returns a ledger in which the member that is asked first differs from the `others`.
+fn first_differs(first: Acts, others: Acts) -> Arc<World> {
+    let mut acts = [others; 4];
+    acts[first_asked()] = first;
+    World::new(acts)
+}
+
+/// Returns an empty keystore, which lasts as long as its directory.
+fn new_keystore() -> (tempfile::TempDir, Keystore) {
+    let folder = tempfile::tempdir().expect("a directory");
+    let keystore = Keystore::at(folder.path().join("home"));
+    (folder, keystore)
+}
+
+fn refusal<T>(status: u16, code: ProblemCode, message: &str) -> Result<T, AskError> {
+    Err(AskError::Problem(Problem::new(
+        status, code, message, "help",
+    )))
 }
 
 #[tokio::test(start_paused = true)]
 async fn at_most_one_more_than_the_faulty_are_asked_at_once() {
     let world = World::new([Acts::Silent; 4]);
-    let options = Options {
-        limit: Duration::from_secs(3),
-        ..Options::default()
-    };
-    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let client = world.client_with_limit(3_000);
+    let result = client.submit(OPERATION, Wait::Durable).await;
     assert!(
         matches!(
             result,
@@ -594,14 +613,10 @@ async fn at_most_one_more_than_the_faulty_are_asked_at_once() {
 #[tokio::test(start_paused = true)]
 async fn two_refused_connections_do_not_say_that_nobody_answers_while_others_are_asked() {
     let mut acts = [Acts::Silent; 4];
-    let first = first_asked(&World::new(acts));
+    let first = first_asked();
     (acts[first], acts[(first + 1) % 4]) = (Acts::Gone, Acts::Gone);
-    let options = Options {
-        limit: Duration::from_secs(2),
-        ..Options::default()
-    };
-    let world = World::new(acts);
-    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let client = World::new(acts).client_with_limit(2_000);
+    let result = client.submit(OPERATION, Wait::Durable).await;
     assert!(
         matches!(result, Err(ClientError::TimedOut { .. })),
         "{result:?}"
@@ -610,21 +625,15 @@ async fn two_refused_connections_do_not_say_that_nobody_answers_while_others_are
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_member_is_left_alone_for_as_long_as_it_said() {
-    let mut acts = [Acts::Gone; 4];
-    let first = first_asked(&World::new(acts));
-    acts[first] = Acts::Refuses(429, Some(1_500));
-    let world = World::new(acts);
-    let options = Options {
-        limit: Duration::from_secs(2),
-        ..Options::default()
-    };
+    let world = first_differs(Acts::Refuses(429, Some(1_500)), Acts::Gone);
+    let client = world.client_with_limit(2_000);
     let start = Instant::now();
-    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let result = client.submit(OPERATION, Wait::Durable).await;
     assert!(result.is_err());
     let at: Vec<u128> = world
         .sent()
         .iter()
-        .filter(|(member, ..)| *member == first)
+        .filter(|(member, ..)| *member == first_asked())
         .map(|(.., at)| at.duration_since(start).as_millis())
         .collect();
     assert_eq!(at.len(), 2, "{at:?}");
@@ -646,10 +655,7 @@ async fn one_refusal_alone_decides_nothing() {
         ([Acts::Refuses(409, None); 4], false),
     ] {
         let world = World::new(acts);
-        let result = world
-            .client(Options::default())
-            .submit(OPERATION, Wait::Durable)
-            .await;
+        let result = world.write(Wait::Durable).await;
         match result {
             Ok(_) => assert!(is_done),
             Err(error) => {
@@ -663,10 +669,7 @@ async fn one_refusal_alone_decides_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_value_is_missing_only_if_no_member_admits_its_transaction() {
-    let submit = async |acts| {
-        let client = World::new(acts).client(Options::default());
-        client.submit(OPERATION, Wait::Durable).await
-    };
+    let submit = async |acts| World::new(acts).write(Wait::Durable).await;
 
     for holder in 0..4 {
         let mut acts = [Acts::LacksValue; 4];
@@ -679,22 +682,13 @@ async fn a_value_is_missing_only_if_no_member_admits_its_transaction() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forged_certificate_is_not_believed() {
-    let mut acts = [Acts::After(5); 4];
-    acts[first_asked(&World::new(acts))] = Acts::Forges;
-    let world = World::new(acts);
-    let result = world
-        .client(Options::default())
-        .submit(OPERATION, Wait::Durable)
-        .await;
+    let world = first_differs(Acts::Forges, Acts::After(5));
+    let result = world.write(Wait::Durable).await;
     assert!(result.is_ok(), "an honest member answers: {result:?}");
     assert_eq!(world.sent().len(), 2);
 
-    let world = World::new([Acts::Forges; 4]);
-    let options = Options {
-        limit: Duration::from_secs(1),
-        ..Options::default()
-    };
-    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let client = World::new([Acts::Forges; 4]).client_with_limit(1_000);
+    let result = client.submit(OPERATION, Wait::Durable).await;
     assert!(
         matches!(result, Err(ClientError::Unproved { .. })),
         "{result:?}"
@@ -704,10 +698,7 @@ async fn a_forged_certificate_is_not_believed() {
 #[tokio::test(start_paused = true)]
 async fn executed_takes_the_word_of_more_than_the_faulty() {
     let world = World::new([Acts::After(5); 4]);
-    let result = world
-        .client(Options::default())
-        .submit(OPERATION, Wait::Executed)
-        .await;
+    let result = world.write(Wait::Executed).await;
     assert_eq!(result.expect("two agree").persistence, Wait::Executed);
     let asked: Vec<usize> = world.sent().iter().map(|(member, ..)| *member).collect();
     assert_eq!(asked.len(), 2);
@@ -734,8 +725,7 @@ async fn expiry_follows_what_a_correct_member_says_and_the_bound() {
 
 #[tokio::test(start_paused = true)]
 async fn an_id_sends_the_same_bytes_from_any_process_of_the_home() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let keystore = Keystore::at(folder.path().join("home"));
+    let (_folder, keystore) = new_keystore();
     let world = World::new([Acts::After(1); 4]);
     for _ in 0..2 {
         let client = world.client(Options::default());
@@ -762,8 +752,7 @@ async fn an_id_sends_the_same_bytes_from_any_process_of_the_home() {
 
 #[test]
 fn the_first_process_to_keep_an_id_decides_its_bytes() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let keystore = Keystore::at(folder.path().join("home"));
+    let (_folder, keystore) = new_keystore();
     let (chain, secret) = (Digest::ZERO, SecretKey::from_seed([3; 32]));
     let client = secret.public();
     let kept = |expiry| {
@@ -792,9 +781,8 @@ fn the_first_process_to_keep_an_id_decides_its_bytes() {
 #[test]
 fn a_key_is_made_once_and_is_for_its_owner_alone() {
     use std::os::unix::fs::PermissionsExt;
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("home");
-    let keystore = Keystore::at(&path);
+    let (_folder, keystore) = new_keystore();
+    let path = keystore.folder();
     let made = keystore.key("default").expect("made").public();
     assert_eq!(keystore.key("default").expect("read").public(), made);
     assert_ne!(keystore.key("other").expect("made").public(), made);
@@ -803,7 +791,7 @@ fn a_key_is_made_once_and_is_for_its_owner_alone() {
         found.permissions().mode() & 0o777
     };
     let file = path.join("default.key");
-    assert_eq!((mode(&path), mode(&file)), (0o700, 0o600));
+    assert_eq!((mode(path), mode(&file)), (0o700, 0o600));
     for name in ["", "../x", ".hidden", "a/b"] {
         assert!(keystore.key(name).is_err(), "{name}");
     }
@@ -880,11 +868,7 @@ async fn a_view_that_nobody_shows_to_follow_is_not_believed() {
     for (name, change, want) in cases {
         for wait in [Wait::Durable, Wait::Executed] {
             let world = World::rotated([Acts::After(5); 4], 3, change);
-            let options = Options {
-                limit: Duration::from_secs(3),
-                ..Options::default()
-            };
-            let result = world.client(options).submit(OPERATION, wait).await;
+            let result = world.client_with_limit(3_000).submit(OPERATION, wait).await;
             match (wait, result) {
                 // Members' signed words hold: all of them sat in the view that is proved.
                 (Wait::Executed, Ok(_)) => {}

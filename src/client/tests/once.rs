@@ -19,14 +19,13 @@ fn last_expiry(world: &World) -> u64 {
 
 /// Submits with the same id each time, but with an empty keystore.
 async fn submit_with_id(client: &Client, wait: Wait) -> Result<Submitted, ClientError> {
-    let folder = tempfile::tempdir().expect("a directory");
-    let keystore = Keystore::at(folder.path().join("home"));
+    let (_folder, keystore) = new_keystore();
     client.submit_named(&keystore, "id", OPERATION, wait).await
 }
 
 fn after_attempt(acts: [Acts; 4], expiry: u64) -> Arc<World> {
     World::rotated(acts, 0, |world| {
-        let secret = SecretKey::from_seed([9; 32]);
+        let secret = secret();
         let attempt = Transaction {
             sequence: sequence_of(&secret.public(), "id"),
             expiry: Height(expiry),
@@ -39,13 +38,9 @@ fn after_attempt(acts: [Acts; 4], expiry: u64) -> Arc<World> {
 
 #[tokio::test(start_paused = true)]
 async fn many_writes_with_ids_take_turns_without_timing_out() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let keystore = Keystore::at(folder.path().join("home"));
+    let (_folder, keystore) = new_keystore();
     let world = World::new([Acts::After(4_000); 4]);
-    let client = world.client(Options {
-        limit: Duration::from_secs(10),
-        ..Options::default()
-    });
+    let client = world.client_with_limit(10_000);
 
     // Three rounds take longer than the timeout.
     let ids = Vec::from_iter((0..=2 * REQUESTS_WITH_IDS_MAX).map(|number| number.to_string()));
@@ -104,8 +99,7 @@ async fn a_false_height_is_ignored_even_if_it_arrives_long_before_the_others() {
                 world.heights = [(9_000, 600), (9_001, 900), (9_002, 1_500), (9_003, 1_900)];
                 world.heights[liar] = (lie, 0);
             });
-            let client = world.client(Options::default());
-            client.submit(OPERATION, Wait::Durable).await.expect("sent");
+            world.write(Wait::Durable).await.expect("sent");
             let expiry = last_expiry(&world);
             assert!((14_000..=14_003).contains(&expiry), "{liar}: {expiry}");
         }
@@ -115,8 +109,7 @@ async fn a_false_height_is_ignored_even_if_it_arrives_long_before_the_others() {
 #[tokio::test(start_paused = true)]
 async fn nothing_is_signed_with_the_unproved_height_of_one_member_of_four() {
     let world = World::new([Acts::Hangs, Acts::Hangs, Acts::Hangs, Acts::After(5)]);
-    let client = world.client(Options::default());
-    let error = client.submit(OPERATION, Wait::Durable).await;
+    let error = world.write(Wait::Durable).await;
     let error = error.expect_err("the height is unknown").to_string();
     assert!(error.contains("only 1 of 4 members"), "{error}");
     assert_eq!(world.sent(), []);
@@ -142,8 +135,7 @@ async fn one_member_cannot_choose_the_reason_for_a_rejection() {
     for liar in 0..4 {
         let mut acts = [Acts::Refuses(410, None); 4];
         acts[liar] = Acts::Refuses(409, None);
-        let client = World::new(acts).client(Options::default());
-        match client.submit(OPERATION, Wait::Durable).await {
+        match World::new(acts).write(Wait::Durable).await {
             Err(ClientError::Refused { problem }) => assert_eq!(problem.status, 410),
             other => panic!("{liar}: {other:?}"),
         }
@@ -201,11 +193,7 @@ async fn a_retry_reaches_a_correct_member_unless_it_provably_expires_with_the_fi
 async fn a_retry_times_out_if_the_ledger_has_no_room_to_remember_it_for_longer() {
     let busy = Acts::Refuses(429, None);
     let world = after_attempt([Acts::After(5), busy, busy, busy], 5_999);
-    let options = Options {
-        limit: Duration::from_secs(1),
-        ..Options::default()
-    };
-    let result = submit_with_id(&world.client(options), Wait::Durable).await;
+    let result = submit_with_id(&world.client_with_limit(1_000), Wait::Durable).await;
     assert!(
         matches!(result, Err(ClientError::TimedOut { .. })),
         "{result:?}"

@@ -12,14 +12,13 @@ async fn a_client_without_a_safeguard_signs_nothing_for_records() {
         ..Parameters::default()
     };
     let client = Client::new(
-        Arc::clone(&world) as Arc<dyn Transport>,
+        world.clone(),
         TrustRoot::of(&world.genesis).unwrap(),
         &parameters,
-        SecretKey::from_seed([9; 32]),
+        secret(),
         Options::default(),
     );
-    let folder = tempfile::tempdir().unwrap();
-    let keystore = Keystore::at(folder.path().join("home"));
+    let (_folder, keystore) = new_keystore();
 
     let with_id = client.submit_named(&keystore, "id", OPERATION, Wait::Durable);
     let errors = [

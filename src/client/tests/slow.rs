@@ -35,7 +35,7 @@ async fn a_member_that_begins_to_hang_is_left_for_one_that_is_awake() {
         let client = world.client(Options::default());
         took(&client, wait).await;
         let (last, ..) = *world.sent().last().expect("it was sent");
-        world.acts.lock().expect("no test panics here")[last] = Acts::Hangs;
+        lock(&world.acts)[last] = Acts::Hangs;
         let first = took(&client, wait).await;
         assert!(
             first <= Duration::from_millis(WELL + 500),
@@ -64,10 +64,10 @@ async fn after_a_member_that_hangs_a_suspect_is_asked_only_where_all_are_suspect
         later(1_000).await;
         let (last, ..) = *world.sent().last().expect("it was sent");
         for step in 0..hanging {
-            world.acts.lock().expect("no test panics here")[(last + step) % 4] = Acts::Hangs;
+            lock(&world.acts)[(last + step) % 4] = Acts::Hangs;
         }
         let after = (1..=suspects).map(|step| (last + step) % 4);
-        *world.suspects.lock().expect("no test panics here") = after.collect();
+        *lock(&world.suspects) = after.collect();
         took(&client, Wait::Durable).await;
         let asked: Vec<usize> = world.sent().iter().map(|(member, ..)| *member).collect();
         assert_eq!(asked, [last, last, (last + hanging) % 4]);
@@ -94,41 +94,27 @@ async fn a_ledger_that_is_slow_gets_hardly_more_copies() {
 async fn executed_at_fewer_members_than_convince_is_a_certificate_and_one_copy() {
     let mut world = World::new([Acts::After(WELL); 4]);
     Arc::get_mut(&mut world).expect("alone").listed = 1;
-    let client = world.client(Options::default());
-    let result = client.submit(OPERATION, Wait::Executed).await;
+    let result = world.write(Wait::Executed).await;
     assert_eq!(result.expect("it is proved").persistence, Wait::Durable);
     assert_eq!(world.sent().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn executed_at_one_member_that_is_left_asks_for_the_certificate_and_sends_no_more() {
-    let mut acts = [Acts::Gone; 4];
-    acts[first_asked(&World::new(acts))] = Acts::After(WELL);
-    let world = World::new(acts);
-    let client = world.client(Options::default());
-    let result = client.submit(OPERATION, Wait::Executed).await;
+    let world = first_differs(Acts::After(WELL), Acts::Gone);
+    let result = world.write(Wait::Executed).await;
     assert_eq!(result.expect("it is proved").persistence, Wait::Durable);
-    let first = first_asked(&world);
-    let copies = world
-        .sent()
-        .into_iter()
-        .filter(|(member, ..)| *member == first);
-    assert_eq!(copies.count(), 1);
+    assert_eq!(copies_at(&world, first_asked()), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn everything_ends_by_its_own_timeout() {
     for acts in [Acts::Hangs, Acts::Silent] {
-        let world = World::new([acts; 4]);
-        let limit = Duration::from_millis(700);
-        let options = Options {
-            limit,
-            ..Options::default()
-        };
+        let client = World::new([acts; 4]).client_with_limit(700);
         let start = Instant::now();
-        let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+        let result = client.submit(OPERATION, Wait::Durable).await;
         assert!(result.is_err());
-        assert!(start.elapsed() <= limit + Duration::from_millis(10));
+        assert!(start.elapsed() <= Duration::from_millis(710));
     }
 }
 
@@ -162,7 +148,7 @@ async fn the_nearest_member_gets_every_write_even_if_another_responded_last() {
 async fn a_near_member_that_swallows_or_delays_a_write_is_avoided_for_a_minute() {
     for acts in [Acts::Silent, Acts::After(900)] {
         let world = world_beside(2);
-        world.acts.lock().expect("no test panics here")[2] = acts;
+        lock(&world.acts)[2] = acts;
         let client = world.client(Options::default());
 
         for (pause_ms, copies) in [(0, 1), (0, 1), (30_000, 1), (31_000, 2), (0, 2)] {

@@ -2,7 +2,6 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 
 use consortium_api::statements::{Attestation, Statement};
 use consortium_api::{Encoding, Value};
@@ -206,10 +205,27 @@ fn trust() -> TrustRoot {
     TrustRoot::of(&full_genesis()).unwrap()
 }
 
-/// Returns the root of trust of a new run of a program whose keystore is in `home`.
-fn new_run(home: &Path) -> TrustRoot {
-    let keystore = Keystore::at(home.join("keys"));
-    trust().with_short_proofs().remembered_in(&keystore)
+/// The directory in which a program remembers views between its runs.
+struct Home(tempfile::TempDir);
+
+impl Home {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    /// Returns a directory that remembers `views`, and the correct member that has proved them.
+    async fn after(views: u64) -> (Self, Member) {
+        let home = Self::new();
+        let member = Member::start(views, Conduct::Correct).await;
+        member.read(&home.run()).await.unwrap();
+        (home, member)
+    }
+
+    /// Returns the root of trust of a new run.
+    fn run(&self) -> TrustRoot {
+        let keystore = Keystore::at(self.0.path().join("keys"));
+        trust().with_short_proofs().remembered_in(&keystore)
+    }
 }
 
 fn newest(rules: &TrustRoot) -> u64 {
@@ -217,18 +233,18 @@ fn newest(rules: &TrustRoot) -> u64 {
 }
 
 async fn reads_stay_small_and_proofs_verify_offline(views: u64) {
-    let (home, genesis) = (tempfile::tempdir().unwrap(), full_genesis());
+    let (home, genesis) = (Home::new(), full_genesis());
     let (member, running) = (Member::start(0, Conduct::Correct).await, trust());
     let first_bytes = member.read_bytes(&running).await;
     member.advance(views);
     member.read(&running).await.unwrap();
-    member.read(&new_run(home.path())).await.unwrap();
-    for returning in [&running, &new_run(home.path())] {
+    member.read(&home.run()).await.unwrap();
+    for returning in [&running, &home.run()] {
         let bytes = member.read_bytes(returning).await;
         assert!(bytes <= 2 * first_bytes, "{bytes} after {first_bytes}");
     }
 
-    let resumed = new_run(home.path());
+    let resumed = home.run();
     let mut proof = member.read(&resumed).await.unwrap().proof;
     assert!(check_proof(&proof, &genesis).is_err());
     member.alone().complete(&mut proof, &resumed).await.unwrap();
@@ -253,11 +269,9 @@ async fn reads_do_not_grow_with_20_000_views() {
 
 #[tokio::test]
 async fn a_new_run_fetches_only_later_steps() {
-    let home = tempfile::tempdir().unwrap();
-    let member = Member::start(20, Conduct::Correct).await;
-    member.read(&new_run(home.path())).await.unwrap();
+    let (home, member) = Home::after(20).await;
     member.advance(2);
-    member.read_bytes(&new_run(home.path())).await;
+    member.read_bytes(&home.run()).await;
     assert_eq!(member.requests("/v1/views"), ["/v1/views?from=21"]);
 }
 
@@ -298,18 +312,15 @@ async fn a_member_that_does_not_prove_its_view_changes_nothing_and_delays_nobody
         (Conduct::Repeats, "view 3: the block that starts this view"),
         (Conduct::Forges, "view 4: its certificate"),
     ] {
-        let home = tempfile::tempdir().unwrap();
-        let (correct, rules) = (
-            Member::start(2, Conduct::Correct).await,
-            new_run(home.path()),
-        );
+        let home = Home::new();
+        let (correct, rules) = (Member::start(2, Conduct::Correct).await, home.run());
         correct.read(&rules).await.unwrap();
         let error = Member::start(4, conduct).await.read(&rules).await;
         assert!(
             matches!(&error, Err(AskError::Malformed(it)) if it.contains(reason)),
             "{conduct:?}: {error:?}"
         );
-        assert_eq!((newest(&rules), newest(&new_run(home.path()))), (2, 2));
+        assert_eq!((newest(&rules), newest(&home.run())), (2, 2));
         correct.advance(2);
         correct.read(&rules).await.unwrap();
     }
@@ -329,55 +340,48 @@ async fn a_member_that_does_not_prove_its_view_changes_nothing_and_delays_nobody
 
 #[tokio::test]
 async fn steps_before_an_invalid_page_are_kept() {
-    let (home, member) = (
-        tempfile::tempdir().unwrap(),
-        Member::start(101, Conduct::Forges).await,
-    );
-    let error = member.read(&new_run(home.path())).await.unwrap_err();
+    let (home, member) = (Home::new(), Member::start(101, Conduct::Forges).await);
+    let error = member.read(&home.run()).await.unwrap_err();
     assert!(error.to_string().contains("view 101"), "{error}");
-    assert_eq!(newest(&new_run(home.path())), 100);
+    assert_eq!(newest(&home.run()), 100);
 }
 
 #[tokio::test]
 async fn a_member_that_lags_is_verified_and_rolls_nothing_back() {
-    let home = tempfile::tempdir().unwrap();
-    let earlier_run = new_run(home.path());
+    let home = Home::new();
+    let earlier_run = home.run();
     let current = Member::start(20, Conduct::Correct).await;
-    current.read(&new_run(home.path())).await.unwrap();
+    current.read(&home.run()).await.unwrap();
     for (views, pages) in [(0, 0), (5, 1), (18, 0)] {
         let lagging = Member::start(views, Conduct::Correct).await;
-        let rules = new_run(home.path());
+        let rules = home.run();
         lagging.read(&rules).await.unwrap();
         assert_eq!(lagging.requests("/v1/views").len(), pages);
         lagging.read(&earlier_run).await.unwrap();
-        assert_eq!((newest(&rules), newest(&new_run(home.path()))), (20, 20));
+        assert_eq!((newest(&rules), newest(&home.run())), (20, 20));
     }
 }
 
 #[tokio::test]
 async fn an_old_committee_cannot_certify_a_block_after_the_remembered_views() {
-    let home = tempfile::tempdir().unwrap();
-    let current = Member::start(20, Conduct::Correct).await;
-    current.read(&new_run(home.path())).await.unwrap();
+    let (home, _) = Home::after(20).await;
     for views in [0, 5, 18] {
         let former = Member::start(views, Conduct::Correct).await;
         lock(&former.script).ledger.opened.height = Height(1_000);
-        let error = former.read(&new_run(home.path())).await.unwrap_err();
+        let error = former.read(&home.run()).await.unwrap_err();
         assert!(error.to_string().contains("wrong committee"), "{error}");
     }
 }
 
 #[tokio::test]
 async fn a_fork_of_the_remembered_views_is_rejected_and_their_file_is_named() {
-    let home = tempfile::tempdir().unwrap();
-    let current = Member::start(20, Conduct::Correct).await;
-    current.read(&new_run(home.path())).await.unwrap();
-    let mut short = current.read(&new_run(home.path())).await.unwrap().proof;
+    let (home, current) = Home::after(20).await;
+    let mut short = current.read(&home.run()).await.unwrap().proof;
     let forked = Member::start(2, Conduct::Correct).await;
     let delay = |header: &mut Header| header.height = header.height.plus(1);
     lock(&forked.script).ledger.step_with(delay);
     forked.advance(22);
-    let (rules, members) = (new_run(home.path()), forked.alone());
+    let (rules, members) = (home.run(), forked.alone());
     let errors = [
         forked.read(&rules).await.unwrap_err(),
         members.complete(&mut short, &rules).await.unwrap_err(),
@@ -391,12 +395,8 @@ async fn a_fork_of_the_remembered_views_is_rejected_and_their_file_is_named() {
 
 #[tokio::test]
 async fn a_file_of_views_that_is_damaged_or_not_private_is_ignored() {
-    let home = tempfile::tempdir().unwrap();
-    let (member, keys) = (
-        Member::start(1, Conduct::Correct).await,
-        home.path().join("keys"),
-    );
-    member.read(&new_run(home.path())).await.unwrap();
+    let (home, member) = Home::after(1).await;
+    let keys = home.0.path().join("keys");
     let path = keys.join(format!("views/{}", full_genesis().chain()));
     let mut altered = lock(&member.script).ledger.steps.clone();
     altered[0].body.seats.swap(0, 1);
@@ -404,13 +404,13 @@ async fn a_file_of_views_that_is_damaged_or_not_private_is_ignored() {
     let [altered, foreign] = [altered, foreign].map(|it| serde_json::json!(it).to_string());
     for text in ["", "[]", &altered, &foreign] {
         fs::write(&path, text).unwrap();
-        assert_eq!(newest(&new_run(home.path())), 0);
-        member.read(&new_run(home.path())).await.unwrap();
-        assert_eq!(newest(&new_run(home.path())), 1);
+        assert_eq!(newest(&home.run()), 0);
+        member.read(&home.run()).await.unwrap();
+        assert_eq!(newest(&home.run()), 1);
     }
     fs::set_permissions(&keys, Permissions::from_mode(0o777)).unwrap();
-    assert_eq!(newest(&new_run(home.path())), 0);
-    member.read(&new_run(home.path())).await.unwrap();
+    assert_eq!(newest(&home.run()), 0);
+    member.read(&home.run()).await.unwrap();
 }
 
 #[tokio::test]

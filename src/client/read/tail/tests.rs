@@ -9,6 +9,7 @@ use consortium_crypto::SecretKey;
 use futures_util::{StreamExt, stream};
 
 use super::*;
+use crate::mutex::lock;
 
 /// One member's stream.
 #[derive(Clone, Copy, Debug)]
@@ -101,21 +102,21 @@ impl World {
     }
 
     fn tail(self: &Arc<Self>, from: u64) -> Tail {
-        let hedge = Arc::new(Hedge::new(self.acts.lock().expect("no panic").len()));
+        let hedge = Arc::new(Hedge::new(lock(&self.acts).len()));
         let source = Arc::clone(self) as Arc<dyn EventSource>;
         Tail::new(source, hedge, from, Duration::from_secs(30))
     }
 
     fn change(&self, member: usize, has: u64, then: Then) {
-        self.acts.lock().expect("no panic")[member] = Acts { has, then };
+        lock(&self.acts)[member] = Acts { has, then };
     }
 
     fn acts(&self, member: usize) -> Acts {
-        self.acts.lock().expect("no panic")[member]
+        lock(&self.acts)[member]
     }
 
     fn opened(&self) -> Vec<(usize, u64)> {
-        self.opened.lock().expect("no panic").clone()
+        lock(&self.opened).clone()
     }
 }
 
@@ -130,7 +131,7 @@ impl EventSource for World {
                 Starts => return Err(starting()),
                 Freezes | Ends | Waits | Fails | Succeeds | Boasts => {}
             }
-            self.opened.lock().expect("no panic").push((member, from));
+            lock(&self.opened).push((member, from));
             // A filter takes every hundredth.
             let takes_all = filter.takes_all();
             let step = move |sequence| {
@@ -184,6 +185,12 @@ impl EventSource for World {
     }
 }
 
+/// Asserts that `tail` neither delivers an event nor fails for this many `seconds`.
+async fn assert_waits(tail: &mut Tail, seconds: u64) {
+    let outcome = timeout(Duration::from_secs(seconds), tail.next()).await;
+    assert!(outcome.is_err(), "it ended within {seconds} s: {outcome:?}");
+}
+
 /// Reads up to `end`, each event once and in its place; gives the milliseconds that it took.
 async fn read(tail: &mut Tail, end: u64) -> u128 {
     let start = Instant::now();
@@ -235,8 +242,7 @@ async fn an_event_that_takes_seconds_to_arrive_is_delivered() {
 async fn false_reports_on_an_idle_ledger_do_not_delay_the_next_event() {
     let world = World::new(&[(0, Boasts), (0, Waits), (0, Waits), (0, Waits)]);
     let mut tail = world.tail(0);
-    let idle = timeout(Duration::from_secs(3_600), tail.next()).await;
-    assert!(idle.is_err(), "it waits: {idle:?}");
+    assert_waits(&mut tail, 3_600).await;
 
     for member in 1..4 {
         world.change(member, 1, Waits);
@@ -249,8 +255,7 @@ async fn a_tail_outlives_an_idle_hour_and_the_restart_of_every_member() {
     let world = World::new(&[(3, Waits), (3, Waits), (3, Waits)]);
     let mut tail = world.tail(0);
     read(&mut tail, 3).await;
-    let idle = timeout(Duration::from_secs(3_600), tail.next()).await;
-    assert!(idle.is_err(), "it waits: {idle:?}");
+    assert_waits(&mut tail, 3_600).await;
     assert_eq!(
         world.opened(),
         [(0, 0)],
@@ -264,8 +269,7 @@ async fn a_tail_outlives_an_idle_hour_and_the_restart_of_every_member() {
     for member in 0..3 {
         world.change(member, 0, Ends);
     }
-    let gone = timeout(Duration::from_secs(20), tail.next()).await;
-    assert!(gone.is_err(), "it tries again: {gone:?}");
+    assert_waits(&mut tail, 20).await;
     world.change(1, 9, Waits);
     assert!(read(&mut tail, 9).await <= 5_000);
 }
@@ -276,11 +280,9 @@ async fn a_tail_outlives_a_start_that_takes_longer_than_its_limit() {
     let mut tail = world.tail(0);
     read(&mut tail, 3).await;
     world.change(0, 3, Ends);
-    let down = timeout(Duration::from_secs(20), tail.next()).await;
-    assert!(down.is_err(), "it tries again: {down:?}");
+    assert_waits(&mut tail, 20).await;
     world.change(0, 0, Starts);
-    let starting = timeout(Duration::from_secs(600), tail.next()).await;
-    assert!(starting.is_err(), "it waits: {starting:?}");
+    assert_waits(&mut tail, 600).await;
     world.change(0, 5, Waits);
     assert!(read(&mut tail, 5).await <= 5_000);
 }
@@ -296,8 +298,7 @@ async fn a_tail_ends_where_nobody_goes_on() {
     let damaged = World::new(&[(5, Fails); 4]);
     let mut tail = damaged.tail(0);
     read(&mut tail, 5).await;
-    let given_up = timeout(Duration::from_secs(3), tail.next()).await;
-    assert!(given_up.is_err(), "it tries others: {given_up:?}");
+    assert_waits(&mut tail, 3).await;
     assert_eq!(tail.trouble(), Some(&AskError::Problem(problem(500))));
     assert_eq!(tail.next().await, Err(AskError::Problem(problem(500))));
     assert!(
@@ -316,8 +317,7 @@ async fn a_filtered_tail_resumes_behind_what_was_passed_over_and_rests_at_the_en
     for want in [0, 100, 200] {
         assert_eq!(tail.next().await.map(|event| event.sequence), Ok(want));
     }
-    let idle = timeout(Duration::from_secs(3_600), tail.next()).await;
-    assert!(idle.is_err(), "it waits: {idle:?}");
+    assert_waits(&mut tail, 3_600).await;
     assert_eq!(tail.position(), 254);
     assert_eq!(world.opened(), [(0, 0), (1, 172)]);
 }
@@ -343,8 +343,7 @@ async fn a_tail_never_continues_on_another_ledger() {
     let world = World::new(&[(3, Waits), (9, Succeeds)]);
     let mut tail = world.tail(0);
     read(&mut tail, 3).await;
-    let idle = timeout(Duration::from_secs(60), tail.next()).await;
-    assert!(idle.is_err(), "the other ledger is ahead in vain: {idle:?}");
+    assert_waits(&mut tail, 60).await;
 
     let world = World::new(&[(3, Ends)]);
     let mut tail = world.tail(0);
@@ -361,8 +360,7 @@ async fn one_member_that_refuses_does_not_end_a_tail() {
             let mut tail = world
                 .tail(0)
                 .verified(&TrustRoot::unchecked(Digest::ZERO, listed));
-            let waiting = timeout(Duration::from_secs(10), tail.next()).await;
-            assert!(waiting.is_err(), "{listed} listed: {waiting:?}");
+            assert_waits(&mut tail, 10).await;
             world.change(1, 3, Waits);
             read(&mut tail, 3).await;
         }
