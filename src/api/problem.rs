@@ -135,9 +135,9 @@ impl Problem {
         }
     }
 
-    pub(super) fn malformed(message: impl Into<String>) -> Self {
+    pub(super) fn malformed(message: impl ToString) -> Self {
         let help = "Correct the request. GET /v1/openapi.json describes every route.";
-        Self::new(400, ProblemCode::Malformed, message, help)
+        Self::new(400, ProblemCode::Malformed, message.to_string(), help)
     }
 
     pub(super) fn slow_reader() -> Self {

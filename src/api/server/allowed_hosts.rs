@@ -11,12 +11,13 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Method};
 
 use super::access::Gate;
+use super::lock;
 use crate::{Problem, ProblemCode};
 
 /// The maximum number of warnings that one process logs, so that callers cannot fill the log.
@@ -60,7 +61,7 @@ impl AllowedHosts {
             return Err(Problem::new(403, ProblemCode::NotAllowed, message, help));
         }
 
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = lock(&self.warned);
         if warned.len() < WARNINGS_MAX && warned.insert(message.clone()) {
             tracing::warn!(
                 "{message}, but the request was served because api_hosts is not set. Web pages \
@@ -211,6 +212,6 @@ mod tests {
             let headers = [(HOST, host)].into_iter().collect();
             assert_eq!(hosts.check(&Method::POST, &headers), Ok(()));
         }
-        assert_eq!(hosts.warned.lock().expect("a lock").len(), WARNINGS_MAX);
+        assert_eq!(lock(&hosts.warned).len(), WARNINGS_MAX);
     }
 }

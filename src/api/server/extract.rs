@@ -3,6 +3,8 @@
 //! A body is never buffered beyond its limit. If `Content-Length` already exceeds the limit, the
 //! request is rejected without reading the body.
 
+use std::fmt::Display;
+use std::str::FromStr;
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Path, Query, Request};
@@ -97,6 +99,11 @@ impl Media {
             Err(Problem::media_type())
         }
     }
+}
+
+/// Parses `text`, which is the value of the parameter `name`.
+pub(super) fn parameter<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, Problem> {
+    T::from_str(text).map_err(|why| Problem::malformed(format!("{name}: {why}")))
 }
 
 /// Reads the body of a write, and then checks the caller's credential again, because it may have

@@ -11,7 +11,7 @@ use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::access::Pass;
-use super::extract::{Ask, Media, read_body};
+use super::extract::{Ask, Media, parameter, read_body};
 use super::host::Answer;
 use super::state::Member;
 use crate::{Encoding, ForgettableValue, Problem, ProblemCode, Refusal, Upload};
@@ -159,8 +159,8 @@ async fn keep(
     signer: Option<String>,
     uploads: Vec<Upload>,
 ) -> Result<Vec<Holding<Digest>>, Problem> {
-    let signer = signer.map(|text| text.parse::<PublicKey>()).transpose();
-    let signer = signer.map_err(|why| Problem::malformed(format!("signer: {why}")))?;
+    let signer = signer.map(|text| parameter::<PublicKey>("signer", &text));
+    let signer = signer.transpose()?;
 
     // An upload can follow the creation of its space, which this member may not have executed yet.
     let store = member.host.forgettable();
@@ -189,11 +189,9 @@ pub(super) async fn get(
 ) -> Result<Json<ForgettableValue>, Problem> {
     let key = key(&query.key, query.encoding)?;
     pass.require_key(&key)?;
-    let store = member.host.forgettable();
-    let digest = query.digest.parse();
-    let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
+    let digest = parameter("digest", &query.digest)?;
 
-    let holding = store.give(key.clone(), digest);
+    let holding = member.host.forgettable().give(key.clone(), digest);
     found(member.read_key(&key, holding).await?).map(Json)
 }
 

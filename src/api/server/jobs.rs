@@ -19,8 +19,7 @@ pub(super) async fn report(
     request: Request,
 ) -> Result<Json<Value>, Problem> {
     let body = read_body(&member.state, &pass, request, REPORT_BYTES_MAX).await?;
-    let signed = serde_json::from_slice(&body);
-    let signed = signed.map_err(|why| Problem::malformed(why.to_string()))?;
+    let signed = serde_json::from_slice(&body).map_err(Problem::malformed)?;
     member.state.read(member.host.report_job(signed)).await?;
     Ok(Json(json!({})))
 }

@@ -42,7 +42,7 @@ mod write_timeout;
 mod tests;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
@@ -282,4 +282,8 @@ fn busy_response(problem: &Problem, request: &[u8]) -> String {
     // An `EventSource` reconnects only after status 200.
     let body = events::retry_stream(problem);
     raw_response_of("200 OK", retry, events::MEDIA, &body)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

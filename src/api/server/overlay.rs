@@ -24,7 +24,7 @@ pub(super) async fn status(
     member: Member,
     _: Ask<NoQuery>,
 ) -> Result<Json<OverlayStatus>, Problem> {
-    member.state.read(member.host.overlay()).await.map(Json)
+    member.read_json(member.host.overlay()).await
 }
 
 pub(super) async fn events(member: Member, Ask(query): Ask<EventsQuery>) -> Json<UserEvents> {
@@ -39,8 +39,7 @@ pub(super) async fn send(
 ) -> Result<Json<UserEventOrder>, Problem> {
     let sent = async {
         let body = read_body(&member.state, &pass, request, ORDER_BYTES_MAX).await?;
-        let order = serde_json::from_slice(&body);
-        let order = order.map_err(|why| Problem::malformed(why.to_string()))?;
+        let order = serde_json::from_slice(&body).map_err(Problem::malformed)?;
 
         member.host.send_user_event(&order)?;
         let gate = &member.state.switch.gate;

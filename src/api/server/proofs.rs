@@ -224,7 +224,7 @@ fn outline(name: &str, parameters: &BTreeMap<String, String>) -> Result<Outline,
     };
 
     let outline = language.outline(name, parameters);
-    outline.map_err(|why| Problem::malformed(why.to_string()))
+    outline.map_err(Problem::malformed)
 }
 
 /// Checks that a caller that may not read everything may run the query with `outline`.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::access::{Need, Pass};
 use super::current::{self, CurrentRead, WithAttestations};
 use super::errors::respond;
-use super::extract::{Ask, Named, NoQuery, on, read_body, switch};
+use super::extract::{Ask, Named, NoQuery, on, parameter, read_body, switch};
 use super::host::Proving;
 use super::proofs::{ABSENCE, CLOSED_FOR_PREFIX, OTHER_APPLICATION, check_for_prefix, record_map};
 use super::rejected::respond_with_result;
@@ -124,9 +124,7 @@ pub(super) async fn transaction(
     Named((client, sequence)): Named<(String, u64)>,
     Ask(query): Ask<ProofQuery>,
 ) -> Result<Response, Problem> {
-    let client: PublicKey = client
-        .parse()
-        .map_err(|why| Problem::malformed(format!("client: {why}")))?;
+    let client: PublicKey = parameter("client", &client)?;
 
     // Only the proof contains the operation, which decides whether a limited caller may see it.
     let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
@@ -279,16 +277,16 @@ pub(super) async fn membership(
     member: Member,
     Ask(query): Ask<MembershipQuery>,
 ) -> Result<Json<Membership>, Problem> {
-    let membership = member.host.membership(query.history);
-    member.state.read(membership).await.map(Json)
+    member
+        .read_json(member.host.membership(query.history))
+        .await
 }
 
 pub(super) async fn ballots(
     member: Member,
     Ask(query): Ask<MembershipQuery>,
 ) -> Result<Json<crate::Ballots>, Problem> {
-    let ballots = member.host.ballots(query.history);
-    member.state.read(ballots).await.map(Json)
+    member.read_json(member.host.ballots(query.history)).await
 }
 
 pub(super) async fn views(
@@ -302,7 +300,7 @@ pub(super) async fn views(
     }
 
     let views = member.host.views(ViewId(query.from.unwrap_or(1)), limit);
-    member.state.read(views).await.map(Json)
+    member.read_json(views).await
 }
 
 pub(super) async fn faults(
@@ -311,8 +309,9 @@ pub(super) async fn faults(
 ) -> Result<Json<Faults>, Problem> {
     let limit = query.limit.unwrap_or(PAGE_TRANSACTIONS_MAX);
     let first = query.first;
-    let faults = member.host.faults(Page { first, limit });
-    member.state.read(faults).await.map(Json)
+    member
+        .read_json(member.host.faults(Page { first, limit }))
+        .await
 }
 
 #[derive(Deserialize)]
@@ -327,18 +326,13 @@ pub(super) async fn signers(
     Ask(query): Ask<SignersQuery>,
 ) -> Result<Json<Signers>, Problem> {
     for key in query.keys.iter().flat_map(|keys| keys.split(',')) {
-        let parsed = key.parse::<PublicKey>();
-        parsed.map_err(|why| Problem::malformed(format!("keys: {why}")))?;
+        parameter::<PublicKey>("keys", key)?;
     }
 
     let lists = query.keys.iter().chain(&query.names);
     let wanted = Vec::from_iter(lists.flat_map(|list| list.split(',')).map(str::to_owned));
     let among = (!wanted.is_empty()).then_some(wanted);
-    member
-        .state
-        .read(member.host.signers(among))
-        .await
-        .map(Json)
+    member.read_json(member.host.signers(among)).await
 }
 
 pub(super) async fn former_keys(
@@ -346,12 +340,8 @@ pub(super) async fn former_keys(
     Named(client): Named<String>,
     _: Ask<NoQuery>,
 ) -> Result<Json<crate::FormerKeys>, Problem> {
-    let client: PublicKey = client
-        .parse()
-        .map_err(|why| Problem::malformed(format!("client: {why}")))?;
-
-    let found = member.host.former_keys(client);
-    member.state.read(found).await.map(Json)
+    let client: PublicKey = parameter("client", &client)?;
+    member.read_json(member.host.former_keys(client)).await
 }
 
 pub(super) async fn used_ids(
@@ -372,15 +362,14 @@ pub(super) async fn used_ids(
         return Err(Problem::malformed(message));
     }
 
-    let found = member.host.used_ids(ids);
-    member.state.read(found).await.map(Json)
+    member.read_json(member.host.used_ids(ids)).await
 }
 
 pub(super) async fn upgrade(
     member: Member,
     _: Ask<NoQuery>,
 ) -> Result<Json<crate::UpgradeStatus>, Problem> {
-    member.state.read(member.host.upgrade()).await.map(Json)
+    member.read_json(member.host.upgrade()).await
 }
 
 pub(super) async fn usage(member: Member, _: Ask<NoQuery>) -> Json<crate::Usage> {
@@ -391,14 +380,14 @@ pub(super) async fn replication(
     member: Member,
     _: Ask<NoQuery>,
 ) -> Result<Json<crate::Replication>, Problem> {
-    member.state.read(member.host.replication()).await.map(Json)
+    member.read_json(member.host.replication()).await
 }
 
 pub(super) async fn checkpoints(
     member: Member,
     _: Ask<NoQuery>,
 ) -> Result<Json<Checkpoints>, Problem> {
-    member.state.read(member.host.checkpoints()).await.map(Json)
+    member.read_json(member.host.checkpoints()).await
 }
 
 pub(super) async fn checkpoint(
@@ -408,5 +397,5 @@ pub(super) async fn checkpoint(
 ) -> Result<Json<Snapshot>, Problem> {
     let page = query.page(PAGE_SEGMENTS_MAX)?;
     let snapshot = member.host.checkpoint(Height(height), page);
-    member.state.read(snapshot).await.map(Json)
+    member.read_json(snapshot).await
 }

@@ -9,13 +9,14 @@
 //! caller that reads slowly cannot lock other callers out.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use futures_util::stream;
 
+use super::lock;
 use super::slots::Caller;
 use crate::Problem;
 
@@ -45,7 +46,7 @@ struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut reserved = self.budget.reserved();
+        let mut reserved = lock(&self.budget.0);
         let own = reserved.entry(self.caller).or_default();
         *own -= self.bytes;
         if *own == 0 {
@@ -55,17 +56,13 @@ impl Drop for Reservation {
 }
 
 impl ResponseBudget {
-    fn reserved(&self) -> MutexGuard<'_, BTreeMap<Caller, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn reserve(&self, caller: Caller, size: u64) -> Option<Reservation> {
         // Count at most half of the budget for one response, however large it is. A response that
         // exceeds the budget can then still be sent, and it leaves the other half for other
         // callers.
         let bytes = size.min(SHARED_BYTES);
 
-        let mut reserved = self.reserved();
+        let mut reserved = lock(&self.0);
         let limit = if reserved.contains_key(&caller) {
             SHARED_BYTES
         } else {
@@ -147,7 +144,7 @@ mod tests {
             let others = Vec::from_iter(others);
             assert_eq!((first.len(), others.len()), (expected, expected), "{size}");
             drop((first, others));
-            assert!(budget.reserved().is_empty());
+            assert!(lock(&budget.0).is_empty());
         }
     }
 }

@@ -14,9 +14,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
+
+use super::lock;
 
 /// The source of a request: an IPv4 address or an IPv6 /64 network. A /64 counts as one caller
 /// because a single machine often owns all of it.
@@ -76,19 +78,12 @@ impl Authenticated {
     }
 
     pub(super) fn set_company(&self, company: Option<u32>) {
-        *self.company() = company;
+        *lock(&self.0.company) = company;
     }
 
     fn owner(&self, caller: Caller) -> Owner {
-        let company = *self.company();
+        let company = *lock(&self.0.company);
         company.map_or(Owner::Address(caller), Owner::Company)
-    }
-
-    fn company(&self) -> MutexGuard<'_, Option<u32>> {
-        self.0
-            .company
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn get(&self) -> bool {
@@ -132,13 +127,13 @@ impl Slots {
 
     /// Returns the number of free slots.
     pub(super) fn free(&self) -> usize {
-        self.capacity - self.state().count()
+        self.capacity - lock(&self.state).count()
     }
 
     /// If no slot is free, revokes the oldest unauthenticated slot of the caller that has the most
     /// of them. A new connection thus has as much time as possible to show its credential.
     pub(super) fn make_room(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.count() < self.capacity {
             return;
         }
@@ -166,7 +161,7 @@ impl Slots {
         let authenticated = Authenticated::default();
         authenticated.set_company(company);
 
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.count() == self.capacity {
             let shares = state.shares();
             let own = shares.get(&authenticated.owner(caller)).map_or(0, Vec::len);
@@ -203,10 +198,6 @@ impl Slots {
             authenticated,
         })
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Slot {
@@ -226,7 +217,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut state = self.slots.state();
+        let mut state = lock(&self.slots.state);
         if let Some(slots) = state.by_caller.get_mut(&self.caller) {
             slots.remove(&self.id);
             if slots.is_empty() {
@@ -270,7 +261,7 @@ mod tests {
         assert_eq!(slots.free(), 0, "a revoked slot is not released twice");
         drop((first, second));
         assert_eq!(slots.free(), 5);
-        assert!(slots.state().by_caller.is_empty());
+        assert!(lock(&slots.state).by_caller.is_empty());
     }
 
     #[test]

@@ -235,6 +235,11 @@ impl Member {
         }
     }
 
+    /// Awaits the member's answer with the read timeout, and returns it as JSON.
+    pub(super) async fn read_json<T>(&self, answer: Answer<'_, T>) -> Result<Json<T>, Problem> {
+        self.state.read(answer).await.map(Json)
+    }
+
     /// Adds the error probability to a response, if the ledger's finality is probabilistic.
     pub(super) fn with_chance<T>(&self, answer: T) -> WithChance<T> {
         WithChance::new(answer, self.host.chance())

@@ -76,7 +76,7 @@ pub(super) async fn status(
 }
 
 pub(super) async fn health(member: Member, _: Ask<NoQuery>) -> Result<Json<Health>, Problem> {
-    member.state.read(member.host.health()).await.map(Json)
+    member.read_json(member.host.health()).await
 }
 
 pub(super) async fn live() -> &'static str {

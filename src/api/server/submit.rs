@@ -145,7 +145,7 @@ fn admit(member: &Member, pass: &Pass, groups: &[SignedGroup]) -> Result<(), Pro
     let mut transactions = Vec::new();
     for group in groups {
         let more = group.transactions(&about.bounds);
-        transactions.extend(more.map_err(|why| Problem::malformed(why.to_string()))?);
+        transactions.extend(more.map_err(Problem::malformed)?);
     }
 
     if let Some(scopes) = pass.limited() {

@@ -21,7 +21,7 @@ mod tls;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use axum::http::HeaderMap;
@@ -39,6 +39,7 @@ pub use self::keys::{KeyHost, LedgerKey};
 pub(super) use self::pass::{Need, Pass};
 pub(super) use self::tls::ClientCertificate;
 pub use self::tls::{CertificateInfo, Tls, TlsError};
+use super::lock;
 use crate::Problem;
 use crate::statements::host_of;
 
@@ -311,8 +312,4 @@ pub fn show_time(time: SystemTime) -> String {
     let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
     let seconds = since_epoch.unwrap_or_default().as_secs();
     consortium_blocks::time::write(seconds.saturating_mul(1_000_000)).replace(".000000Z", "Z")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
