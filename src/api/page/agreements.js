@@ -201,7 +201,7 @@ export async function agreements(member, { subject, options }) {
   const label = "A member's name, or the id of an agreement";
   const field = { id: "party", "aria-label": label, placeholder: label };
   const find = (/** @type {string} */ typed) => {
-    const word = typed.trim().replace(/\p{Surrogate}/gu, "\uFFFD");
+    const word = typed.trim().toWellFormed();
     location.assign(ID.test(word) ? to("agreement", word) : to("agreements", word.split("/")[0]));
   };
   return [

@@ -1,7 +1,7 @@
 // @ts-check
 // The lag of the `share` and `apply` processes that use the directory of this member.
 
-import { el, remark, soft, table, tag } from "./dom.js";
+import { el, remark, renew, soft, table, tag } from "./dom.js";
 import { pause } from "./members.js";
 import { count, listed, words } from "./shown.js";
 import { lacksScope } from "./token.js";
@@ -66,8 +66,7 @@ export async function replication(member, owner) {
       if (member.signal.aborted) return;
       if (document.hidden) continue;
       const failed = () => [remark("The replication lag is unknown: this member does not answer.")];
-      const fresh = el("div", {}, ...(await look().catch(failed)));
-      if (!fresh.isEqualNode(shown)) shown.replaceChildren(...fresh.childNodes);
+      renew(shown, await look().catch(failed));
     }
   };
   void refresh();

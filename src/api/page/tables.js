@@ -221,7 +221,7 @@ export async function tables(member, { subject, options }) {
         : note("plain", "No table is shared with everyone.", "A member runs ", command, ".");
   return [
     heading("", "Shared tables"),
-    asking(field, "Find", (wanted) => location.assign(to("tables", wellFormed(wanted)))),
+    asking(field, "Find", (wanted) => location.assign(to("tables", wanted.toWellFormed()))),
     proofs.length > 0 && verdictOfAll(member, proofs),
     content || none,
     pager({
@@ -233,9 +233,6 @@ export async function tables(member, { subject, options }) {
     lag,
   ];
 }
-
-/** @param {string} typed */
-const wellFormed = (typed) => typed.replace(/\p{Surrogate}/gu, "\uFFFD");
 
 /** Warns if the rows are not a state of the source. @param {Schema} schema */
 function caveats({ ended, isComparing }, /** @type {boolean} */ isOpen) {
@@ -286,7 +283,7 @@ export async function tableRows(member, { subject, options }) {
   const hidden = others.length - columns.length;
   return [
     title,
-    asking(field, "Find", (key) => location.assign(here({ key: wellFormed(key) }))),
+    asking(field, "Find", (key) => location.assign(here({ key: key.toWellFormed() }))),
     verdictOfAll(member, [page, table.proved, position.proved], "rows"),
     caveats(schema, position.isOpen),
     rows.length > 0

@@ -128,7 +128,7 @@ function wholeField(fields, name) {
     clipped(written, FIELD_CHARACTERS),
     soft(` ${show.count(written.length, "character")}`),
   ];
-  return folded(label, () => show.whole(bytes(written.replace(/\p{Surrogate}/gu, "\uFFFD"))));
+  return folded(label, () => show.whole(bytes(written.toWellFormed())));
 }
 
 /** Returns whether a field differs, other than in how its text is escaped. @param {string} name */
