@@ -8,24 +8,24 @@ fn nonce() -> Digest {
 
 #[tokio::test]
 async fn a_read_has_attestations_only_if_it_has_a_nonce() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for (path, status) in [
         ("/v1/kv/a?certified=true", 200),
         ("/v1/kv?key=absent&certified=true", 404),
         ("/v1/proofs?keys=61", 200),
         ("/v1/list?certified=true", 200),
     ] {
-        let plain = json(server.get(path).await).await;
+        let plain = server.json(path).await;
         assert_eq!(plain.0, status, "{path}");
         assert_eq!(server.host.asked().current, []);
 
         let current = format!("{path}&current=true");
-        assert_eq!(json(server.get(&current).await).await, plain, "{path}");
+        assert_eq!(server.json(&current).await, plain, "{path}");
 
         let mut expected = plain;
         expected.1["attestations"] = json!(["an attestation"]);
         let relayed = format!("{current}&nonce={}&relay=true", hex::encode(nonce().0));
-        assert_eq!(json(server.get(&relayed).await).await, expected, "{path}");
+        assert_eq!(server.json(&relayed).await, expected, "{path}");
 
         let read = CurrentRead {
             nonce: nonce(),
@@ -40,7 +40,7 @@ async fn a_read_has_attestations_only_if_it_has_a_nonce() {
 
 #[tokio::test]
 async fn parameters_that_contradict_each_other_are_rejected() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let nonce = hex::encode(nonce().0);
     for (query, why) in [
         (format!("nonce={nonce}"), "needs current=true"),

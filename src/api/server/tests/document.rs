@@ -6,12 +6,12 @@ use super::super::routes::ROUTES;
 use super::*;
 
 pub(super) async fn document(server: &Running) -> Json {
-    json(server.get("/v1/openapi.json").await).await.1
+    server.json("/v1/openapi.json").await.1
 }
 
 #[tokio::test]
 async fn the_document_has_the_routes_and_the_methods_and_nothing_else() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let document = document(&server).await;
     assert_eq!(document["openapi"], "3.1.0");
     let paths = document["paths"].as_object().expect("paths");
@@ -19,8 +19,7 @@ async fn the_document_has_the_routes_and_the_methods_and_nothing_else() {
     let served: BTreeSet<_> = ROUTES.iter().map(|route| route.path).collect();
     assert_eq!(described, served);
     for (path, item) in paths {
-        let unknown = server.client.patch(server.url(path)).send().await;
-        let unknown = unknown.expect("the server responds");
+        let unknown = send(server.client.patch(server.url(path))).await;
         let allowed = unknown.headers()["allow"]
             .to_str()
             .expect("text")
@@ -34,7 +33,7 @@ async fn the_document_has_the_routes_and_the_methods_and_nothing_else() {
 
 #[tokio::test]
 async fn every_parameter_of_a_path_is_described_and_every_reference_leads_somewhere() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let document = document(&server).await;
     for (path, item) in document["paths"].as_object().expect("paths") {
         for (method, operation) in item.as_object().expect("methods") {
@@ -72,7 +71,7 @@ fn references(document: &Json, at: &Json) {
 
 #[tokio::test]
 async fn described_parameters_are_taken() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let document = document(&server).await;
     for route in ROUTES {
         let Some(parameters) = document["paths"][route.path]["get"]["parameters"].as_array() else {
@@ -115,7 +114,7 @@ pub(super) fn filled(path: &str) -> String {
 
 #[tokio::test]
 async fn answers_have_the_fields_that_the_document_names() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let document = document(&server).await;
     let client = secret().public();
     for (path, schema) in [
@@ -140,7 +139,7 @@ async fn answers_have_the_fields_that_the_document_names() {
         ("/readyz?verbose".to_owned(), "Readiness"),
         ("/v1/nothing".to_owned(), "Problem"),
     ] {
-        let (_, body) = json(server.get(&path).await).await;
+        let (_, body) = server.json(&path).await;
         fits(
             &document,
             &document["components"]["schemas"][schema],
@@ -149,7 +148,7 @@ async fn answers_have_the_fields_that_the_document_names() {
         );
     }
     let body = codec::encode(&group(&[1, 2], 10));
-    let (_, body) = json(server.post("/v1/transactions", OCTETS, body).await).await;
+    let (_, body) = json(server.submit(body).await).await;
     let schemas = &document["components"]["schemas"];
     fits(&document, &schemas["SubmittedGroup"], &body, "a group");
     fits(

@@ -44,7 +44,7 @@ fn script(events: u64) -> Script {
 
 #[tokio::test]
 async fn every_event_comes_once_in_order_with_its_sequence_as_id() {
-    let server = Running::start(script(500), Limits::default()).await;
+    let server = Running::scripted(script(500)).await;
     let response = server.get("/v1/events?from=3").await;
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     let text = read(response, |text| {
@@ -64,7 +64,7 @@ async fn every_event_comes_once_in_order_with_its_sequence_as_id() {
 
 #[tokio::test]
 async fn a_reader_resumes_behind_the_last_event_it_saw() {
-    let server = Running::start(script(10), Limits::default()).await;
+    let server = Running::scripted(script(10)).await;
     for (path, last, first) in [
         ("/v1/events", None, 0),
         ("/v1/events?from=4", None, 4),
@@ -77,15 +77,13 @@ async fn a_reader_resumes_behind_the_last_event_it_saw() {
             Some(last) => request.header("last-event-id", last),
             None => request,
         };
-        let response = request.send().await.expect("the server responds");
-        let text = read(response, |text| text.contains("id: 9\n")).await;
+        let text = read(send(request).await, |text| text.contains("id: 9\n")).await;
         assert_eq!(ids(&text).first(), Some(&first));
         assert_eq!(server.host.asked().events.pop(), Some(first));
     }
     for last in ["x", "-1", "18446744073709551615"] {
         let request = server.client.get(server.url("/v1/events"));
-        let response = request.header("last-event-id", last).send().await;
-        let response = response.expect("the server responds");
+        let response = send(request.header("last-event-id", last)).await;
         problem(response, 400, "malformed").await;
     }
 }
@@ -106,7 +104,7 @@ async fn a_stream_that_the_host_ends_says_why_and_gives_no_new_id() {
             events_end: Some(end),
             ..script(3)
         };
-        let server = Running::start(script, Limits::default()).await;
+        let server = Running::scripted(script).await;
         let text = read(server.get("/v1/events").await, |_| false).await;
         let (_, tail) = text.split_once("id: 2\n").expect("all three came");
         let (_, error) = tail.split_once("event: error\ndata: ").expect("an error");
@@ -126,7 +124,7 @@ async fn a_rejected_transaction_has_a_type_of_its_own() {
             "consortium.transaction.rejected",
         ),
     ] {
-        let server = Running::start(Script { code, ..script(1) }, Limits::default()).await;
+        let server = Running::scripted(Script { code, ..script(1) }).await;
         let response = server.get("/v1/events?format=cloudevents").await;
         let text = read(response, |text| text.ends_with("}\n\n")).await;
         assert!(text.contains(start), "{text}");
@@ -140,7 +138,7 @@ async fn a_gap_is_never_passed_on() {
         gap: Some(5),
         ..script(10)
     };
-    let server = Running::start(script, Limits::default()).await;
+    let server = Running::scripted(script).await;
     let text = read(server.get("/v1/events").await, |_| false).await;
     assert_eq!(ids(&text), [0, 1, 2, 3, 4]);
     assert!(text.contains("expected event 5, but received 6"), "{text}");
@@ -225,20 +223,6 @@ async fn a_caller_that_holds_every_stream_loses_one_to_another_caller() {
 }
 
 #[tokio::test]
-async fn an_idle_stream_shows_that_it_lives() {
-    let limits = Limits {
-        keep_alive: Duration::from_millis(1),
-        ..Limits::default()
-    };
-    let server = Running::start(script(0), limits).await;
-    let text = read(server.get("/v1/events").await, |text| {
-        text.contains("\n\n:\n\n")
-    })
-    .await;
-    assert!(text.starts_with("retry: "));
-}
-
-#[tokio::test]
 async fn a_reader_that_takes_too_long_for_a_piece_is_told_to_resume() {
     let limits = Limits {
         reader_slow: Duration::ZERO,
@@ -283,7 +267,7 @@ async fn a_reader_that_takes_nothing_is_cut_off_and_nothing_piles_up() {
 
 #[tokio::test]
 async fn a_closing_door_ends_its_streams() {
-    let server = Running::start(script(2), Limits::default()).await;
+    let server = Running::scripted(script(2)).await;
     let response = server.get("/v1/events").await;
     server.stop.send(()).expect("the server is open");
     let text = read(response, |_| false).await;
@@ -292,10 +276,9 @@ async fn a_closing_door_ends_its_streams() {
 }
 
 /// Asks as an EventSource does.
-async fn ask_as_browser(server: &Running, path: &str) -> reqwest::Response {
+pub(super) async fn ask_as_browser(server: &Running, path: &str) -> reqwest::Response {
     let request = server.client.get(server.url(path));
-    let sent = request.header("accept", "text/event-stream").send().await;
-    sent.expect("the server responds")
+    send(request.header("accept", "text/event-stream")).await
 }
 
 /// Asserts that `text` is a whole stream that a browser comes back from, and gives its problem.
@@ -320,7 +303,7 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
             refusal: Some(refusal.clone()),
             ..Script::default()
         };
-        let server = Running::start(script, Limits::default()).await;
+        let server = Running::scripted(script).await;
         let response = ask_as_browser(&server, "/v1/events").await;
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()["content-type"], "text/event-stream");
@@ -342,7 +325,7 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
         refusal: Some(pruned),
         ..Script::default()
     };
-    let server = Running::start(script, Limits::default()).await;
+    let server = Running::scripted(script).await;
     problem(
         ask_as_browser(&server, "/v1/events?from=3").await,
         410,
@@ -359,7 +342,7 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
 
 #[tokio::test]
 async fn proxies_neither_hold_events_back_nor_keep_them() {
-    let server = Running::start(script(1), Limits::default()).await;
+    let server = Running::scripted(script(1)).await;
     let response = ask_as_browser(&server, "/v1/events").await;
     assert_eq!(response.headers()["x-accel-buffering"], "no");
     assert_eq!(response.headers()["cache-control"], "no-store");

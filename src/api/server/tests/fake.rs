@@ -21,6 +21,9 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use super::startup::Waiting;
+use super::{JSON, OCTETS, send};
+use crate::access::Gate;
 use crate::*;
 
 pub(super) fn chain() -> Digest {
@@ -738,17 +741,36 @@ pub(super) struct Running {
 }
 
 impl Running {
+    pub(super) async fn plain() -> Self {
+        Self::scripted(Script::default()).await
+    }
+
+    pub(super) async fn scripted(script: Script) -> Self {
+        Self::start(script, Limits::default()).await
+    }
+
     pub(super) async fn start(script: Script, limits: Limits) -> Self {
+        let host = Fake::new(script);
+        Self::serve(HostSwitch::running(host.clone()), host, limits).await
+    }
+
+    /// Starts the server of a member that is starting, until its switch is opened for the host.
+    pub(super) async fn starting(hosts: AllowedHosts, gate: Arc<Gate>) -> (Self, Arc<HostSwitch>) {
+        let switch = Arc::new(HostSwitch::new(Arc::new(Waiting), hosts, gate));
+        let host = Fake::new(Script::default());
+        let server = Self::serve(Arc::clone(&switch), host, Limits::default()).await;
+        (server, switch)
+    }
+
+    async fn serve(switch: Arc<HostSwitch>, host: Arc<Fake>, limits: Limits) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("loopback has a free port");
         let address = listener.local_addr().expect("a bound listener has it");
-        let host = Fake::new(script);
         let (stop, stopped) = oneshot::channel::<()>();
         let shutdown = async move {
             // Dropped without a word means the test is over, which is the same.
             let _ = stopped.await;
         };
-        let switch = HostSwitch::running(host.clone());
         let task = tokio::spawn(serve_from_start(listener, switch, limits, shutdown));
         Self {
             host,
@@ -764,8 +786,21 @@ impl Running {
     }
 
     pub(super) async fn get(&self, path: &str) -> reqwest::Response {
-        let sent = self.client.get(self.url(path)).send().await;
-        sent.expect("the server responds")
+        send(self.client.get(self.url(path))).await
+    }
+
+    pub(super) async fn json(&self, path: &str) -> (u16, serde_json::Value) {
+        super::json(self.get(path).await).await
+    }
+
+    /// Posts signed transactions.
+    pub(super) async fn submit(&self, body: impl Into<reqwest::Body>) -> reqwest::Response {
+        self.post("/v1/transactions", OCTETS, body).await
+    }
+
+    /// Posts an operation for the member to sign.
+    pub(super) async fn operate(&self, body: impl Into<reqwest::Body>) -> reqwest::Response {
+        self.post("/v1/transactions", JSON, body).await
     }
 
     /// Posts `body` as `media`.
@@ -776,8 +811,7 @@ impl Running {
         body: impl Into<reqwest::Body>,
     ) -> reqwest::Response {
         let request = self.client.post(self.url(path)).body(body);
-        let sent = request.header("content-type", media).send().await;
-        sent.expect("the server responds")
+        send(request.header("content-type", media)).await
     }
 }
 

@@ -40,7 +40,7 @@ fn without_quorum() -> Script {
 
 #[tokio::test]
 async fn every_route_that_reads_the_state_needs_a_quorum_or_a_request_for_an_old_answer() {
-    let server = Running::start(without_quorum(), Limits::default()).await;
+    let server = Running::scripted(without_quorum()).await;
     let document = document(&server).await;
     let nonce = "ab".repeat(32);
 
@@ -101,14 +101,14 @@ async fn every_route_that_reads_the_state_needs_a_quorum_or_a_request_for_an_old
 
 #[tokio::test]
 async fn an_old_answer_has_another_status_and_another_body() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for (path, stale) in [
         ("/v1/kv/a", "/v1/kv/a?stale"),
         ("/v1/kv?key=absent", "/v1/kv?stale=true&key=absent"),
         ("/v1/membership?history", "/v1/membership?history&stale=1"),
     ] {
-        let (_, current) = json(server.get(path).await).await;
-        let old = json(server.get(stale).await).await;
+        let (_, current) = server.json(path).await;
+        let old = server.json(stale).await;
         assert_eq!(old, (203, json!({"stale": current})));
         assert_eq!(std::mem::take(&mut server.host.asked().confirmations), 1);
     }
@@ -131,7 +131,7 @@ async fn only_the_absence_of_a_past_item_needs_a_quorum() {
             has_quorum,
             ..Script::default()
         };
-        let server = Running::start(script, Limits::default()).await;
+        let server = Running::scripted(script).await;
         for path in [
             &transaction,
             "/v1/blocks/7",
@@ -144,7 +144,7 @@ async fn only_the_absence_of_a_past_item_needs_a_quorum() {
         }
     }
 
-    let server = Running::start(without_quorum(), Limits::default()).await;
+    let server = Running::scripted(without_quorum()).await;
     let at_date = server.get("/v1/list?at=2026-12-30").await;
     problem(at_date, 503, "not_current").await;
 }

@@ -23,6 +23,10 @@ use crate::*;
 const OCTETS: &str = "application/octet-stream";
 const JSON: &str = "application/json; charset=utf-8";
 
+async fn send(request: reqwest::RequestBuilder) -> reqwest::Response {
+    request.send().await.expect("the server responds")
+}
+
 async fn json(response: reqwest::Response) -> (u16, Json) {
     let status = response.status().as_u16();
     let body = response.bytes().await.expect("the body arrives");
@@ -48,11 +52,9 @@ async fn problem(response: reqwest::Response, status: u16, code: &str) -> Proble
 
 #[tokio::test]
 async fn a_group_reaches_the_host_as_it_was_signed_and_waits_for_durable() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let sent = group(&[1, 2, 3], 100);
-    let answer = server
-        .post("/v1/transactions", OCTETS, codec::encode(&sent))
-        .await;
+    let answer = server.submit(codec::encode(&sent)).await;
     let (status, body) = json(answer).await;
     assert_eq!(status, 200, "{body}");
     let answers: Answers = serde_json::from_value(body).expect("answers read back");
@@ -63,7 +65,7 @@ async fn a_group_reaches_the_host_as_it_was_signed_and_waits_for_durable() {
 
 #[tokio::test]
 async fn the_caller_says_for_what_to_wait() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for (text, wait) in [
         ("ordered", Wait::Ordered),
         ("executed", Wait::Executed),
@@ -118,7 +120,7 @@ proptest! {
 
 #[tokio::test]
 async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_alone() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let alone = |sequence| group(&[sequence], 1);
     let mut foreign = alone(2);
     foreign.client.0.0[0] ^= 1;
@@ -128,7 +130,7 @@ async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_
         (vec![alone(1), foreign], "one key"),
     ] {
         let body: Vec<u8> = groups.iter().flat_map(codec::encode).collect();
-        let answer = server.post("/v1/transactions", OCTETS, body).await;
+        let answer = server.submit(body).await;
         let message = problem(answer, 400, "malformed").await.message;
         assert!(message.contains(why), "{message}");
     }
@@ -146,9 +148,9 @@ async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_
 
 #[tokio::test]
 async fn garbage_is_malformed() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for body in [vec![], vec![0; 103], vec![0xff; 4096]] {
-        let answer = server.post("/v1/transactions", OCTETS, body).await;
+        let answer = server.submit(body).await;
         problem(answer, 400, "malformed").await;
     }
     for body in [
@@ -159,7 +161,7 @@ async fn garbage_is_malformed() {
         r#"{"operation": 1, "more": 2}"#,
         r#"{"operation": {"put": {"key": "a", "key": "b", "value": "c"}}}"#,
     ] {
-        let answer = server.post("/v1/transactions", JSON, body).await;
+        let answer = server.operate(body).await;
         problem(answer, 400, "malformed").await;
     }
     let deep = format!(
@@ -167,12 +169,7 @@ async fn garbage_is_malformed() {
         "[".repeat(2000),
         "]".repeat(2000)
     );
-    problem(
-        server.post("/v1/transactions", JSON, deep).await,
-        400,
-        "malformed",
-    )
-    .await;
+    problem(server.operate(deep).await, 400, "malformed").await;
     for path in [
         "/v1/blocks/x",
         "/v1/blocks/-1",
@@ -197,9 +194,9 @@ async fn garbage_is_malformed() {
 
 #[tokio::test]
 async fn an_operation_is_signed_by_the_member_where_it_allows_that() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let body = r#"{"id": "a", "operation": {"put": {"key": "k", "value": "v"}}}"#;
-    let (status, answer) = json(server.post("/v1/transactions", JSON, body).await).await;
+    let (status, answer) = json(server.operate(body).await).await;
     assert_eq!(status, 200);
     let answer: Submitted = serde_json::from_value(answer).expect("one transaction");
     assert_eq!(answer, submitted(secret().public(), 1, Wait::Durable));
@@ -210,12 +207,7 @@ async fn an_operation_is_signed_by_the_member_where_it_allows_that() {
     assert_eq!(server.host.asked().operations, [(asked, Wait::Durable)]);
 
     let long = json!({"id": "i".repeat(129), "operation": 1}).to_string();
-    problem(
-        server.post("/v1/transactions", JSON, long).await,
-        422,
-        "invalid",
-    )
-    .await;
+    problem(server.operate(long).await, 422, "invalid").await;
 
     let page = server
         .client
@@ -224,29 +216,27 @@ async fn an_operation_is_signed_by_the_member_where_it_allows_that() {
     let page = page
         .header("content-type", JSON)
         .header("origin", "http://evil");
-    let page = page.send().await.expect("the server responds");
-    problem(page, 403, "not_allowed").await;
+    problem(send(page).await, 403, "not_allowed").await;
 
     let script = Script {
         signs_operations: false,
         ..Script::default()
     };
-    let server = Running::start(script, Limits::default()).await;
-    let answer = server.post("/v1/transactions", JSON, body).await;
+    let server = Running::scripted(script).await;
+    let answer = server.operate(body).await;
     problem(answer, 403, "not_allowed").await;
     assert!(server.host.asked().operations.is_empty());
 }
 
 #[tokio::test]
 async fn other_content_types_are_not_taken() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for media in ["text/plain", "application/x-www-form-urlencoded", ""] {
         let answer = server.post("/v1/transactions", media, "x").await;
         problem(answer, 415, "media_type").await;
     }
     let request = server.client.post(server.url("/v1/transactions")).body("x");
-    let bare = request.send().await.expect("the server responds");
-    problem(bare, 415, "media_type").await;
+    problem(send(request).await, 415, "media_type").await;
 }
 
 fn refusals() -> Vec<(Refusal, u16, &'static str)> {
@@ -287,7 +277,7 @@ async fn every_refusal_has_its_status_its_code_and_its_help() {
             refusal: Some(refusal),
             ..Script::default()
         };
-        let server = Running::start(script, Limits::default()).await;
+        let server = Running::scripted(script).await;
         let path = format!("/v1/transactions/{}/1", secret().public());
         let paths = [
             "/v1/status",
@@ -309,10 +299,10 @@ async fn every_refusal_has_its_status_its_code_and_its_help() {
 
 #[tokio::test]
 async fn a_response_suggests_a_group_size_only_if_the_host_does() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for (bytes, expected) in [(100, None), (200, Some(&b"32"[..]))] {
         let body = codec::encode(&group(&[1, 2, 3], bytes));
-        let answer = server.post("/v1/transactions", OCTETS, body).await;
+        let answer = server.submit(body).await;
         let size = answer.headers().get("consortium-group-size");
         assert_eq!(size.map(|size| size.as_bytes()), expected);
     }
@@ -326,10 +316,8 @@ async fn busy_says_when_to_try_again_in_whole_seconds() {
         }),
         ..Script::default()
     };
-    let server = Running::start(script, Limits::default()).await;
-    let answer = server
-        .post("/v1/transactions", OCTETS, codec::encode(&group(&[1], 1)))
-        .await;
+    let server = Running::scripted(script).await;
+    let answer = server.submit(codec::encode(&group(&[1], 1))).await;
     assert_eq!(answer.headers()["retry-after"], "2");
     assert_eq!(
         problem(answer, 429, "busy").await.retry_after_ms,
@@ -352,10 +340,10 @@ async fn a_group_is_refused_as_a_whole_only_when_nothing_of_it_is_done() {
         refused,
         ..Script::default()
     };
-    let server = Running::start(script, Limits::default()).await;
+    let server = Running::scripted(script).await;
     let post = |sequences: &[u64]| {
         let body = codec::encode(&group(sequences, 10));
-        server.post("/v1/transactions", OCTETS, body)
+        server.submit(body)
     };
     let (status, body) = json(post(&[1, 2]).await).await;
     assert_eq!((status, &body["code"]), (409, &json!("conflict")));
@@ -365,9 +353,7 @@ async fn a_group_is_refused_as_a_whole_only_when_nothing_of_it_is_done() {
     assert_eq!(status, 200);
     assert_eq!(body["transactions"][0]["error"]["status"], 409);
     assert_eq!(body["transactions"][1]["height"], 9);
-    let operation = server
-        .post("/v1/transactions", JSON, r#"{"operation":1}"#)
-        .await;
+    let operation = server.operate(r#"{"operation":1}"#).await;
     problem(operation, 409, "conflict").await;
 }
 
@@ -377,7 +363,7 @@ async fn a_rejected_write_has_an_error_status_and_its_result() {
         code: 2,
         ..Script::default()
     };
-    let server = Running::start(script, Limits::default()).await;
+    let server = Running::scripted(script).await;
     let write = async |path| server.post(path, JSON, r#"{"operation":1}"#).await;
     let lookup = format!("/v1/transactions/{}/1", secret().public());
 
@@ -394,7 +380,7 @@ async fn a_rejected_write_has_an_error_status_and_its_result() {
 
     // A client that signs and verifies takes its results and proofs from status 200.
     let signed = codec::encode(&group(&[1], 10));
-    let signed = server.post("/v1/transactions", OCTETS, signed).await;
+    let signed = server.submit(signed).await;
     assert_eq!(signed.status(), 200);
     let proved = server.get(&format!("{lookup}?proof=true")).await;
     assert_eq!(proved.status(), 200);
@@ -452,7 +438,7 @@ async fn a_wait_that_runs_out_says_that_it_may_still_commit() {
 
 #[tokio::test]
 async fn unknown_paths_and_methods_are_problems_too() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for path in [
         "/page/",
         "/v1",
@@ -463,8 +449,7 @@ async fn unknown_paths_and_methods_are_problems_too() {
     ] {
         problem(server.get(path).await, 404, "unknown_path").await;
     }
-    let delete = server.client.delete(server.url("/v1/status")).send().await;
-    let delete = delete.expect("the server responds");
+    let delete = send(server.client.delete(server.url("/v1/status"))).await;
     assert_eq!(delete.headers()["allow"], "GET,HEAD");
     problem(delete, 405, "unknown_method").await;
     problem(server.get("/v1/transactions").await, 405, "unknown_method").await;
@@ -472,7 +457,7 @@ async fn unknown_paths_and_methods_are_problems_too() {
 
 #[tokio::test]
 async fn keys_are_text_or_hex_and_may_hold_anything() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for (path, key) in [
         ("/v1/kv/plain", &b"plain"[..]),
         ("/v1/kv/a%2Fb%20c%3F", b"a/b c?"),
@@ -487,7 +472,7 @@ async fn keys_are_text_or_hex_and_may_hold_anything() {
         ("/v1/kv/00ff2f?encoding=hex", &[0x00, 0xff, 0x2f]),
         ("/v1/kv/00FF?encoding=hex&certified", &[0x00, 0xff]),
     ] {
-        let (status, body) = json(server.get(path).await).await;
+        let (status, body) = server.json(path).await;
         assert_eq!((status, &body["value"]), (200, &json!("hello")), "{path}");
         let is_certified = path.contains("certified");
         assert_eq!(body["proof"].is_null(), !is_certified);
@@ -498,21 +483,21 @@ async fn keys_are_text_or_hex_and_may_hold_anything() {
 
 #[tokio::test]
 async fn an_absent_key_is_not_found_and_proved_absent_where_asked() {
-    let server = Running::start(Script::default(), Limits::default()).await;
-    let (status, body) = json(server.get("/v1/kv/absent").await).await;
+    let server = Running::plain().await;
+    let (status, body) = server.json("/v1/kv/absent").await;
     assert_eq!((status, &body["code"]), (404, &json!("absent")));
-    let (status, body) = json(server.get("/v1/kv/absent?certified=true").await).await;
+    let (status, body) = server.json("/v1/kv/absent?certified=true").await;
     assert_eq!((status, &body["certified"]), (404, &json!(true)));
     assert!(body["value"].is_null() && body["proof"].is_object());
 }
 
 #[tokio::test]
 async fn blocks_are_asked_for_page_by_page() {
-    let server = Running::start(Script::default(), Limits::default()).await;
-    let (_, body) = json(server.get("/v1/blocks/7?first=10&limit=5").await).await;
+    let server = Running::plain().await;
+    let (_, body) = server.json("/v1/blocks/7?first=10&limit=5").await;
     assert_eq!(body["height"], 7);
     assert_eq!(body["transactions"][0]["result"]["encoding"], "hex");
-    json(server.get("/v1/blocks/8").await).await;
+    server.json("/v1/blocks/8").await;
     let page = |first, limit| Page { first, limit };
     let asked = [(Height(7), page(10, 5)), (Height(8), page(0, 1000))];
     assert_eq!(server.host.asked().pages, asked);
@@ -520,24 +505,24 @@ async fn blocks_are_asked_for_page_by_page() {
 
 #[tokio::test]
 async fn a_proof_comes_through_as_the_file_that_it_is() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let path = format!("/v1/transactions/{}/1?proof=true", secret().public());
-    let (_, body) = json(server.get(&path).await).await;
+    let (_, body) = server.json(&path).await;
     let found: Transaction = serde_json::from_value(body).expect("a transaction reads back");
     assert_eq!(found.proof, Some(golden("transaction")));
-    let (_, body) = json(server.get("/v1/kv/a?certified").await).await;
+    let (_, body) = server.json("/v1/kv/a?certified").await;
     let found: Value = serde_json::from_value(body).expect("a value reads back");
     assert_eq!(found.proof, Some(golden("state")));
 }
 
 #[tokio::test]
 async fn ready_names_what_is_missing() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     assert_eq!(
         server.get("/readyz").await.text().await.expect("text"),
         "ok\n"
     );
-    let (status, body) = json(server.get("/readyz?verbose").await).await;
+    let (status, body) = server.json("/readyz?verbose").await;
     assert_eq!((status, &body["ready"]), (200, &json!(true)));
     assert!(body.get("code").is_none());
 
@@ -545,17 +530,17 @@ async fn ready_names_what_is_missing() {
         checks: vec![check("log", true), check("links", false)],
         ..Script::default()
     };
-    let server = Running::start(script, Limits::default()).await;
+    let server = Running::scripted(script).await;
     let found = problem(server.get("/readyz").await, 503, "not_ready").await;
     assert_eq!(found.message, "not ready: links");
-    let (status, body) = json(server.get("/readyz?verbose=true").await).await;
+    let (status, body) = server.json("/readyz?verbose=true").await;
     assert_eq!((status, &body["code"]), (503, &json!("not_ready")));
     assert_eq!(body["checks"][1]["ok"], false);
 }
 
 #[tokio::test]
 async fn metrics_say_which_format_they_have() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let metrics = server.get("/metrics").await;
     let media = metrics.headers()["content-type"]
         .to_str()
@@ -567,7 +552,7 @@ async fn metrics_say_which_format_they_have() {
 
 #[tokio::test]
 async fn the_host_hears_how_every_request_was_answered() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for path in ["/livez", "/nowhere", "/v1/status", "/v1/blocks/high"] {
         server.get(path).await;
     }

@@ -19,11 +19,16 @@ async fn connect(address: SocketAddr) -> TcpStream {
         .expect("the server listens")
 }
 
-/// Sends `bytes` and gives everything that comes back until the server closes the connection.
-async fn talk(address: SocketAddr, bytes: &[u8]) -> String {
+/// Opens a connection and sends `bytes` on it.
+pub(super) async fn begin(address: SocketAddr, bytes: &[u8]) -> TcpStream {
     let mut stream = connect(address).await;
     stream.write_all(bytes).await.expect("the server takes it");
-    rest(&mut stream).await
+    stream
+}
+
+/// Sends `bytes` and gives everything that comes back until the server closes the connection.
+async fn talk(address: SocketAddr, bytes: &[u8]) -> String {
+    rest(&mut begin(address, bytes).await).await
 }
 
 async fn rest(stream: &mut TcpStream) -> String {
@@ -42,7 +47,7 @@ fn post_head(length: &str) -> String {
 
 #[tokio::test]
 async fn a_body_that_says_that_it_is_too_large_is_refused_unread() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for length in [BODY_MAX + 1, 1 << 40] {
         let head = post_head(&format!("content-length: {length}"));
         let answer = talk(server.address, head.as_bytes()).await;
@@ -53,7 +58,7 @@ async fn a_body_that_says_that_it_is_too_large_is_refused_unread() {
 
 #[tokio::test]
 async fn a_chunked_body_is_refused_once_it_is_too_large() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let chunks = |bytes: Vec<u8>| {
         let pieces: Vec<_> = bytes
             .chunks(1000)
@@ -62,26 +67,19 @@ async fn a_chunked_body_is_refused_once_it_is_too_large() {
         reqwest::Body::wrap_stream(futures_util::stream::iter(pieces))
     };
     let large = chunks(vec![0; BODY_MAX + 1]);
-    let answer = server.post("/v1/transactions", OCTETS, large).await;
+    let answer = server.submit(large).await;
     problem(answer, 413, "too_large").await;
     let sent = group(&[1, 2], 4000);
-    let answer = server
-        .post("/v1/transactions", OCTETS, chunks(codec::encode(&sent)))
-        .await;
+    let answer = server.submit(chunks(codec::encode(&sent))).await;
     assert_eq!(answer.status(), 200);
     assert_eq!(server.host.asked().groups, [(sent, Wait::Durable)]);
 }
 
 #[tokio::test]
 async fn a_body_of_the_largest_size_is_read() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     let body = vec![0; BODY_MAX];
-    problem(
-        server.post("/v1/transactions", OCTETS, body).await,
-        400,
-        "malformed",
-    )
-    .await;
+    problem(server.submit(body).await, 400, "malformed").await;
 }
 
 #[tokio::test]
@@ -100,13 +98,9 @@ async fn a_body_that_does_not_come_is_not_waited_for() {
 
 #[tokio::test]
 async fn a_body_that_ends_early_reaches_nobody() {
-    let server = Running::start(Script::default(), Limits::default()).await;
-    let mut stream = connect(server.address).await;
+    let server = Running::plain().await;
     let head = post_head("content-length: 200");
-    stream
-        .write_all(head.as_bytes())
-        .await
-        .expect("the server takes it");
+    let mut stream = begin(server.address, head.as_bytes()).await;
     stream.shutdown().await.expect("half a close");
     rest(&mut stream).await;
     assert!(server.host.asked().groups.is_empty());
@@ -160,7 +154,7 @@ async fn a_browser_without_a_place_comes_again() {
 
 #[tokio::test]
 async fn garbage_ends_its_own_connection_only() {
-    let server = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::plain().await;
     for bytes in [
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec(), // a TLS hello
         b"\r\n\r\n\r\nhello\r\n\r\n".to_vec(),
@@ -184,7 +178,7 @@ async fn one_connection_serves_many_requests() {
     let server = Running::start(Script::default(), limits).await;
     for sequence in 0..20 {
         let body = codec::encode(&group(&[sequence], 100));
-        let answer = server.post("/v1/transactions", OCTETS, body).await;
+        let answer = server.submit(body).await;
         assert_eq!(json(answer).await.0, 200, "the only place is kept");
     }
 }
@@ -196,9 +190,7 @@ async fn connections_are_counted_and_the_first_too_many_is_told() {
         ..Limits::default()
     };
     let server = Running::start(Script::default(), limits).await;
-    let mut held = connect(server.address).await;
-    let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
-    held.write_all(request).await.expect("the server takes it");
+    let mut held = begin(server.address, b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n").await;
     let mut byte = [0];
     held.read_exact(&mut byte)
         .await
@@ -213,14 +205,10 @@ async fn connections_are_counted_and_the_first_too_many_is_told() {
 
 #[tokio::test]
 async fn closing_lets_an_open_request_finish_and_takes_no_new_one() {
-    let server = Running::start(Script::default(), Limits::default()).await;
-    let mut open = connect(server.address).await;
-    let sent = group(&[1], 100);
-    let body = codec::encode(&sent);
+    let server = Running::plain().await;
+    let body = codec::encode(&group(&[1], 100));
     let head = post_head(&format!("content-length: {}", body.len()));
-    open.write_all(head.as_bytes())
-        .await
-        .expect("the server takes it");
+    let mut open = begin(server.address, head.as_bytes()).await;
     // Only a served connection answers this one, so the first is served by then too.
     assert_eq!(server.get("/livez").await.status(), 200);
     server.stop.send(()).expect("the server is open");
@@ -242,9 +230,8 @@ async fn closing_cuts_what_does_not_finish() {
         ..Limits::default()
     };
     let server = Running::start(script, limits).await;
-    let mut open = connect(server.address).await;
     let request = b"GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n";
-    open.write_all(request).await.expect("the server takes it");
+    let mut open = begin(server.address, request).await;
     assert_eq!(server.get("/livez").await.status(), 200);
     server.stop.send(()).expect("the server is open");
     server.task.await.expect("the server closes cleanly");

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use consortium_committee::{MemberId, ViewId};
-use tokio::net::TcpListener;
 
-use super::fake::{Fake, chain};
+use super::fake::chain;
 use super::*;
 
 pub(super) struct Waiting;
@@ -40,81 +39,45 @@ impl StartupHost for Waiting {
     }
 }
 
-/// Serves a member that is starting, and returns the server's URL and its switch.
-async fn starting_server() -> (String, Arc<HostSwitch>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await;
-    let listener = listener.expect("loopback has a free port");
-    let address = listener.local_addr().expect("a bound listener has it");
-    let hosts = AllowedHosts::new(Some(Vec::new()));
-    let switch = Arc::new(HostSwitch::new(Arc::new(Waiting), hosts, Arc::default()));
-    let forever = std::future::pending();
-    let serving = serve_from_start(listener, Arc::clone(&switch), Limits::default(), forever);
-    tokio::spawn(serving);
-    (format!("http://{address}"), switch)
-}
-
-async fn get(client: &reqwest::Client, url: String) -> reqwest::Response {
-    client.get(url).send().await.expect("the server responds")
+async fn starting_server() -> (Running, Arc<HostSwitch>) {
+    Running::starting(AllowedHosts::new(Some(Vec::new())), Arc::default()).await
 }
 
 #[tokio::test]
 async fn a_starting_member_reports_its_progress_and_rejects_other_requests() {
-    let (base, _switch) = starting_server().await;
-    let client = consortium_testing::http();
-    let (status, body) = json(get(&client, format!("{base}/v1/status")).await).await;
+    let (server, _switch) = starting_server().await;
+    let (status, body) = server.json("/v1/status").await;
     let starting: Starting = serde_json::from_value(body).expect("it reads back");
     assert_eq!((status, starting), (200, Waiting.starting()));
     for path in ["/livez", "/", "/page/app.js"] {
-        let answer = get(&client, format!("{base}{path}")).await;
+        let answer = server.get(path).await;
         assert_eq!(answer.status(), 200, "{path}");
     }
-    let metrics = get(&client, format!("{base}/metrics")).await;
+    let metrics = server.get("/metrics").await;
     let metrics = metrics.text().await.expect("text");
     assert!(metrics.contains("consortium_bootstrapping 1"));
-    problem(
-        get(&client, format!("{base}/readyz")).await,
-        503,
-        "not_ready",
-    )
-    .await;
-    let (status, body) = json(get(&client, format!("{base}/readyz?verbose")).await).await;
+    problem(server.get("/readyz").await, 503, "not_ready").await;
+    let (status, body) = server.json("/readyz?verbose").await;
     assert_eq!((status, &body["ready"]), (503, &false.into()));
     assert_eq!(body["checks"][0]["name"], "bootstrap");
     assert_eq!(body["checks"][0]["detail"], "gather 41%");
     for path in ["/v1/kv/a", "/v1/blocks/1", "/v1/events", "/v1/nothing"] {
-        let refused = get(&client, format!("{base}{path}")).await;
+        let refused = server.get(path).await;
         let problem = problem(refused, 503, "bootstrapping").await;
         assert_eq!(problem.message, "this member is bootstrapping: gather 41%");
     }
     let large = vec![0; 1 << 20];
-    let posted = client.post(format!("{base}/v1/transactions")).body(large);
-    problem(
-        posted.send().await.expect("an answer"),
-        503,
-        "bootstrapping",
-    )
-    .await;
+    problem(server.submit(large).await, 503, "bootstrapping").await;
     for path in ["/v1/status", "/livez", "/metrics"] {
-        let posted = client.post(format!("{base}{path}")).body("x").send().await;
-        problem(posted.expect("an answer"), 503, "bootstrapping").await;
+        problem(server.post(path, OCTETS, "x").await, 503, "bootstrapping").await;
     }
-    problem(
-        get(&client, format!("{base}/v1/status?x=1")).await,
-        400,
-        "malformed",
-    )
-    .await;
+    problem(server.get("/v1/status?x=1").await, 400, "malformed").await;
 }
 
 #[tokio::test]
 async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
-    let (base, switch) = starting_server().await;
-    let client = consortium_testing::http();
-    let ask = async || {
-        let request = client.get(format!("{base}/v1/events"));
-        let request = request.header("accept", "text/event-stream");
-        request.send().await.expect("the server responds")
-    };
+    let (server, switch) = starting_server().await;
+    let ask = || events::ask_as_browser(&server, "/v1/events");
     let response = ask().await;
     assert_eq!(response.status(), 200);
     let text = response.text().await.expect("it ends");
@@ -122,7 +85,7 @@ async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
         events::comes_again(&text, 2_000).code.to_string(),
         "bootstrapping"
     );
-    switch.open(Fake::new(Script::default()));
+    switch.open(server.host.clone());
     let mut response = ask().await;
     let first = response.chunk().await.expect("it is open").expect("bytes");
     assert_eq!(&first[..], b"retry: 1000\n\n");
@@ -130,16 +93,14 @@ async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
 
 #[tokio::test]
 async fn a_connection_opened_during_startup_reaches_the_running_member() {
-    let (base, switch) = starting_server().await;
-    let client = consortium_testing::http();
-    let refused = get(&client, format!("{base}/v1/kv/a")).await;
+    let (server, switch) = starting_server().await;
+    let refused = server.get("/v1/kv/a").await;
     problem(refused, 503, "bootstrapping").await;
-    let host = Fake::new(Script::default());
-    switch.open(host.clone());
-    let found = get(&client, format!("{base}/v1/kv/a")).await;
+    switch.open(server.host.clone());
+    let found = server.get("/v1/kv/a").await;
     assert_eq!(found.status(), 200);
-    assert_eq!(host.asked().keys.len(), 1);
-    let (_, body) = json(get(&client, format!("{base}/v1/status")).await).await;
+    assert_eq!(server.host.asked().keys.len(), 1);
+    let (_, body) = server.json("/v1/status").await;
     serde_json::from_value::<Status>(body).expect("the member itself");
 }
 
@@ -159,24 +120,23 @@ fn a_start_is_as_the_document_describes() {
 
 #[tokio::test]
 async fn a_foreign_page_is_rejected_on_every_route_before_and_after_the_start() {
-    let (base, switch) = starting_server().await;
-    let (client, host) = (consortium_testing::http(), Fake::new(Script::default()));
+    let (server, switch) = starting_server().await;
+    let client = &server.client;
     for is_running in [false, true] {
         if is_running {
-            switch.open(host.clone());
+            switch.open(server.host.clone());
         }
         for route in crate::server::routes::ROUTES {
-            let url = format!("{base}{}", route.path);
+            let url = server.url(route.path);
             for request in [
                 client.get(&url).header("host", "page.example"),
                 client.post(&url).header("origin", "http://page.example"),
                 client.put(&url).header("origin", "http://page.example"),
             ] {
-                let response = request.send().await.expect("a response");
-                let rejected = problem(response, 403, "not_allowed").await;
+                let rejected = problem(send(request).await, 403, "not_allowed").await;
                 assert!(rejected.message.contains("page.example"), "{rejected}");
             }
         }
-        assert_eq!(get(&client, format!("{base}/livez")).await.status(), 200);
+        assert_eq!(server.get("/livez").await.status(), 200);
     }
 }
