@@ -188,8 +188,8 @@ impl TrustRoot {
         self.sizes().f
     }
 
-    /// Like [`TrustRoot::faults`], but at least as many as a committee of `listed` members tolerates,
-    /// because the committee may have grown.
+    /// Like [`TrustRoot::faults`], but at least as many as a committee of `listed` members
+    /// tolerates, because the committee may have grown.
     pub(crate) fn faults_among(&self, listed: usize) -> usize {
         self.faults().max(Sizes::of(listed.max(1)).f)
     }
