@@ -19,8 +19,7 @@ use crate::table::Table;
 /// What the rows show, and which of them the user has decided to skip.
 pub(crate) struct Findings {
     pub(crate) evidence: Vec<Evidence>,
-    /// The other lines that may be subtotals, in ascending order.
-    subtotals: Vec<(u64, Verdict)>,
+    subtotals: Detector,
     /// The first line and column in which a stray quote may have made one cell of several rows.
     stray_quote: Option<(u64, usize)>,
     /// The fewest cells that a row has.
@@ -42,7 +41,7 @@ impl Findings {
 
         let mut found = Self {
             evidence: columns.iter().map(Evidence::new).collect(),
-            subtotals: Vec::new(),
+            subtotals: Detector::new(&columns),
             stray_quote: None,
             narrowest: usize::MAX,
             patterns: Patterns::new(&options.layout.skip)?,
@@ -61,11 +60,10 @@ impl Findings {
         }
 
         // The next file can have its subtotals on other lines, so the layout gets their patterns.
-        let skipped = found
-            .subtotals
-            .iter()
-            .filter(|(_, verdict)| is_skipped(*verdict, options));
-        let lines = skipped.map(|(line, _)| *line).collect();
+        let mut lines = BTreeSet::new();
+        if options.totals == Some(Subtotals::Skip) {
+            lines.extend(found.subtotals.clear_lines());
+        }
         let table = add_patterns(table.rewound()?, lines, &columns, &mut options.layout.skip)?;
         Ok((found, table))
     }
@@ -76,7 +74,6 @@ impl Findings {
         columns: &[Column],
         options: &Options,
     ) -> Result<(), Error> {
-        let mut detector = Detector::new(columns);
         let mut unseen_lines = self.lines.clone();
         let skipped = &mut Skipped::default();
 
@@ -92,7 +89,7 @@ impl Findings {
             has_next = table.advance(&mut next, skipped)?;
 
             if unseen_lines.remove(&row.line) || self.patterns.matches(&row) {
-                detector.end_section();
+                self.subtotals.end_section();
                 continue;
             }
             self.narrowest = self.narrowest.min(row.cell_count());
@@ -100,11 +97,11 @@ impl Findings {
                 evidence.add(column, &row);
             }
             if !options.layout.keep_totals {
-                detector.add(&row, !has_next);
+                self.subtotals.add(&row, !has_next);
             }
         }
 
-        self.subtotals = detector.finish();
+        self.subtotals.finish();
         unseen_lines
             .first()
             .map_or(Ok(()), |line| Err(no_row(*line)))
@@ -165,18 +162,13 @@ impl Findings {
         if self.lines.contains(&row.line) || self.patterns.matches(row) {
             return Ok(Some("on request"));
         }
-        let Ok(index) = self
-            .subtotals
-            .binary_search_by_key(&row.line, |(line, _)| *line)
-        else {
+        let Some(verdict) = self.subtotals.verdict(row) else {
             return Ok(None);
         };
-
-        let (_, verdict) = self.subtotals[index];
-        if is_skipped(verdict, options) {
+        let is_clear = verdict == Verdict::Clear;
+        if is_clear && options.totals == Some(Subtotals::Skip) {
             return Ok(Some("as a subtotal"));
         }
-        let is_clear = verdict == Verdict::Clear;
         Err(Problem::Subtotal { is_clear })
     }
 }
@@ -184,10 +176,6 @@ impl Findings {
 /// Returns whether neither the rulebook nor the layout gives the type of a field's `column`.
 fn is_open(column: &Column) -> bool {
     column.is_field() && !column.is_key && !column.is_stated
-}
-
-fn is_skipped(verdict: Verdict, options: &Options) -> bool {
-    options.totals == Some(Subtotals::Skip) && verdict == Verdict::Clear
 }
 
 /// A stated type confirms a cell with several lines.

@@ -1,13 +1,17 @@
 //! Notices the rows that may be subtotals, which must not become records.
 //!
-//! Words cannot tell, because "Total" can be a company and "First floor" a subtotal. So a row is
-//! judged by whether its figures add up those above, and by whether it has what the records above
-//! have: a cell in the same columns, and a code such as an id, a date or a choice.
+//! A subtotal shows in three ways: its figures add up those above, it lacks the cells that nearly
+//! all records have, or it says what it is. A row with amounts stops the import if it shows any one
+//! of them. A code like those of the records, such as an id, a date or a choice, never excuses it,
+//! and only demands a sum that is less likely to be chance. None of the three is proof, because
+//! "Total" can be a company, so a row is skipped without a question only if it is an exact sum that
+//! does not look like a record.
 
-use crate::amount;
 use crate::column::{Column, Kind};
+use crate::months::letters_of;
 use crate::number::is_digits;
 use crate::row::{Origin, Row};
+use crate::{amount, words};
 
 /// An exact sum can differ by this much, because the figures above it were rounded to cents.
 const CENT: f64 = 0.011;
@@ -18,6 +22,17 @@ const TAX_FACTOR_MAX: f64 = 1.3;
 
 /// The total of one direction can be followed by that of the other, and by a closing balance.
 const FOOTER_ROWS: u8 = 2;
+
+/// A round figure has at most this many significant digits. It is often the sum of a few others by
+/// chance, as 30 is below 10 and 20, so in a row with an id it must add up this many.
+const ROUND_DIGITS_MAX: usize = 2;
+const ROUND_TERMS_MIN: u64 = 4;
+
+/// Nearly all records fill a column if it is empty in no more than a statement's two totals and one
+/// further record in twenty, and in a short table in no more than one record in four.
+const RARE_GAPS: u64 = 2;
+const RECORDS_PER_GAP: u64 = 20;
+const RECORDS_PER_GAP_MIN: u64 = 4;
 
 /// The value of a cell with a decimal point, and with a decimal comma. A sum only has to be close,
 /// so floats suffice.
@@ -43,12 +58,15 @@ pub(crate) enum Verdict {
 struct Sum {
     value: f64,
     count: u64,
+    /// The largest of its terms, without its sign.
+    largest: f64,
 }
 
 impl Sum {
     fn add(&mut self, value: f64) {
         self.value += value;
         self.count += 1;
+        self.largest = self.largest.max(value.abs());
     }
 
     fn fit(self, value: f64, count_min: u64) -> Fit {
@@ -80,6 +98,8 @@ struct Sums {
     credits: Sum,
     /// This has no sign, because a statement may show none on its total.
     debits: Sum,
+    /// The credits without the last one, if that may be the total of the debits.
+    earlier_credits: Sum,
     last: f64,
 }
 
@@ -91,7 +111,8 @@ struct Above {
     /// Whether the rulebook allows only certain values, which a subtotal's label is not.
     is_restricted: bool,
     sums: [Sums; 2],
-    has_gap: bool,
+    gaps: u64,
+    has_figures: bool,
     has_cell_without_digit: bool,
     has_space: bool,
     has_formula: bool,
@@ -106,7 +127,7 @@ impl Above {
     }
 
     fn is_unusual(&self, cell: &str) -> bool {
-        cell.is_empty() && !self.has_gap
+        cell.is_empty() && self.gaps == 0
             || !self.has_cell_without_digit && !self.is_like_codes(cell)
     }
 }
@@ -139,9 +160,39 @@ impl Sums {
         if is_near { fit.max(Fit::Near) } else { fit }
     }
 
-    fn fit_of_statement(&self, value: f64) -> Fit {
-        let fit = self.records.fit(value, 2).max(self.credits.fit(value, 2));
-        fit.max(self.debits.fit(value.abs(), 2))
+    /// Amounts that cancel out or are zero often add up to one like them, so this takes only a sum
+    /// that exceeds all of its terms.
+    fn fit_despite_id(&self, value: f64, count_min: u64) -> Fit {
+        let sums = [self.records, self.since_subtotal].into_iter();
+        sums.filter(|sum| value.abs() > sum.largest)
+            .map(|sum| sum.fit(value, count_min))
+            .fold(Fit::Far, Fit::max)
+    }
+
+    fn fit_of_statement(&self, value: f64, count_min: u64) -> Fit {
+        let sums = [self.records, self.credits, self.earlier_credits].into_iter();
+        sums.map(|sum| sum.fit(value, count_min))
+            .fold(self.debits.fit(value.abs(), count_min), Fit::max)
+    }
+
+    fn add_record(&mut self, value: f64) {
+        if self.records.count > 0 {
+            self.after_first.add(value);
+        }
+        self.records.add(value);
+        self.since_subtotal.add(value);
+        self.since_repeat.add(value);
+        self.last = value;
+
+        self.earlier_credits = match self.debits.fit(value, 1) {
+            Fit::Exact => self.credits,
+            Fit::Near | Fit::Far => Sum::default(),
+        };
+        if value < 0.0 {
+            self.debits.add(-value);
+        } else {
+            self.credits.add(value);
+        }
     }
 
     /// Above a total, the subtotals have counted every amount a second time.
@@ -171,6 +222,9 @@ pub(crate) struct Detector {
     repeats: Vec<u64>,
     /// How many further rows can belong to the totals of a bank statement.
     footer_rows: u8,
+    /// The line of the previous row, if that repeats a statement's only credit or only debit.
+    /// Bookings recur, so it counts as a record unless another total follows it.
+    single_total: Option<u64>,
 }
 
 impl Detector {
@@ -193,21 +247,23 @@ impl Detector {
             found: Vec::new(),
             repeats: Vec::new(),
             footer_rows: 0,
+            single_total: None,
         }
     }
 
     pub(crate) fn add(&mut self, row: &Row, is_last: bool) {
-        let figures = Vec::from_iter((0..self.columns.len()).map(|index| self.figure(row, index)));
+        let figures = self.figures(row);
         let has_code = self.has_code(row, &figures);
         if self.record_count == 0 && !has_code {
             self.first = Some((row.line, figures.clone()));
         }
 
         let mut verdict = self.judge(row, &figures, is_last);
+        let count_min = if self.single_total.is_some() { 1 } else { 2 };
         if self.footer_rows > 0 {
             self.footer_rows -= 1;
             verdict = verdict.or(Some(Verdict::Doubtful));
-        } else if self.is_total_of_statement(row, &figures) {
+        } else if self.is_total_of_statement(row, &figures, count_min) {
             verdict = verdict.or(Some(Verdict::Doubtful));
             let mut sums = self.columns.iter().flat_map(|above| &above.sums);
             if sums.any(|sums| sums.credits.count > 0 && sums.debits.count > 0) {
@@ -229,23 +285,17 @@ impl Detector {
             self.repeats.push(row.line);
         }
 
+        if verdict.is_none() {
+            let is_single = self.record_count > 1 && self.is_total_of_statement(row, &figures, 1);
+            self.single_total = is_single.then_some(row.line);
+        }
+
         for (above, figure) in self.columns.iter_mut().zip(&figures) {
             for (sums, value) in above.sums.iter_mut().zip(figure) {
                 let Some(value) = *value else { continue };
                 sums.all_rows.add(value);
                 if verdict.is_none() {
-                    if sums.records.count > 0 {
-                        sums.after_first.add(value);
-                    }
-                    sums.records.add(value);
-                    sums.since_subtotal.add(value);
-                    sums.since_repeat.add(value);
-                    sums.last = value;
-                    if value < 0.0 {
-                        sums.debits.add(-value);
-                    } else {
-                        sums.credits.add(value);
-                    }
+                    sums.add_record(value);
                 }
                 if is_repeat {
                     sums.since_repeat = Sum::default();
@@ -260,23 +310,27 @@ impl Detector {
         self.record_count += 1;
         for (index, above) in self.columns.iter_mut().enumerate() {
             let cell = row.cell(index).trim();
-            above.has_gap |= cell.is_empty();
+            above.gaps += u64::from(cell.is_empty());
+            above.has_figures |= figures[index] != [None; 2];
             above.has_cell_without_digit |= !cell.contains(char::is_numeric);
-            above.has_space |= cell.contains(' ') || figures[index] != [None; 2];
+            above.has_space |= cell.contains(' ') || above.has_figures;
             above.has_formula |= row.origin(index) == Origin::Subtotal;
         }
     }
 
     /// Starts the sums for the next subtotal.
     pub(crate) fn end_section(&mut self) {
+        if let Some(line) = self.single_total.take() {
+            self.found.push((line, Verdict::Doubtful));
+        }
         for sums in self.columns.iter_mut().flat_map(|above| &mut above.sums) {
             sums.since_subtotal = Sum::default();
             sums.since_repeat = Sum::default();
         }
     }
 
-    /// Returns the lines that may be subtotals, in ascending order.
-    pub(crate) fn finish(mut self) -> Vec<(u64, Verdict)> {
+    /// Concludes the search for sums, after the last row has been added.
+    pub(crate) fn finish(&mut self) {
         if let Some((line, figures)) = &self.first {
             let fit = |sums: &Sums, value| sums.after_first.fit(value, 2);
             if self.fits(figures, fit).min() > Some(Fit::Far) {
@@ -284,11 +338,57 @@ impl Detector {
             }
         }
         self.found.sort_by_key(|(line, _)| *line);
-        self.found
+    }
+
+    /// Returns the lines that clearly are subtotals.
+    pub(crate) fn clear_lines(&self) -> impl Iterator<Item = u64> {
+        let found = self.found.iter();
+        found.filter_map(|(line, verdict)| (*verdict == Verdict::Clear).then_some(*line))
+    }
+
+    /// Returns whether `row` may be a subtotal. Only the whole table shows what nearly all records
+    /// have, so this must follow [`Detector::finish`].
+    pub(crate) fn verdict(&self, row: &Row) -> Option<Verdict> {
+        if let Ok(index) = self
+            .found
+            .binary_search_by_key(&row.line, |(line, _)| *line)
+        {
+            return Some(self.found[index].1);
+        }
+        if self.record_count < 2 {
+            return None;
+        }
+
+        let gaps_max = RARE_GAPS + self.record_count / RECORDS_PER_GAP;
+        let gaps_max = gaps_max.min(self.record_count / RECORDS_PER_GAP_MIN);
+        let mut cells = self.columns.iter().zip(row.cells());
+        let is_named =
+            cells.any(|(above, cell)| !above.is_restricted && words::is_total(&letters_of(cell)));
+        let has_amount = || self.figures(row).iter().any(|figure| *figure != [None; 2]);
+        ((is_named || self.is_sparse(row, gaps_max)) && has_amount()).then_some(Verdict::Doubtful)
+    }
+
+    /// Returns whether `row` lacks as many cells as it has labels, in the columns that at most
+    /// `gaps_max` records leave empty. A record usually lacks only one of several details, or a few
+    /// of its amounts.
+    fn is_sparse(&self, row: &Row, gaps_max: u64) -> bool {
+        let count = |has_figures: bool, is_empty: bool| {
+            let columns = self.columns.iter().enumerate();
+            columns
+                .filter(|(_, above)| above.gaps <= gaps_max && above.has_figures == has_figures)
+                .filter(|(index, _)| row.cell(*index).trim().is_empty() == is_empty)
+                .count()
+        };
+        let [labels, amounts] = [false, true].map(|has_figures| count(has_figures, false));
+        let [missing_labels, missing_amounts] =
+            [false, true].map(|has_figures| count(has_figures, true));
+
+        missing_labels + missing_amounts >= labels
+            && (missing_labels > 0 || missing_amounts > amounts)
     }
 
     fn judge(&self, row: &Row, figures: &[Figure], is_last: bool) -> Option<Verdict> {
-        if self.record_count == 0 || self.has_id(row) {
+        if self.record_count == 0 {
             return None;
         }
         let columns = self.columns.iter().enumerate();
@@ -301,6 +401,11 @@ impl Detector {
         let has_formula = columns
             .clone()
             .any(|(index, above)| !above.has_formula && row.origin(index) == Origin::Subtotal);
+        if self.has_id(row) {
+            let is_sum = has_formula || self.is_sum_despite_id(row, figures);
+            return is_sum.then_some(Verdict::Doubtful);
+        }
+
         let look = Look {
             stands_out: has_formula || cells.any(|(above, cell)| above.is_unusual(cell)),
             has_code: self.has_code(row, figures),
@@ -333,16 +438,37 @@ impl Detector {
             && keys.all(|(index, above)| above.is_like_codes(row.cell(index).trim()))
     }
 
-    /// Returns whether each figure adds up bookings, or repeats the one above like a balance.
-    fn is_total_of_statement(&self, row: &Row, figures: &[Figure]) -> bool {
+    /// Returns whether the figures of `row` are sums, and are unlikely to be that by chance.
+    fn is_sum_despite_id(&self, row: &Row, figures: &[Figure]) -> bool {
+        let count_min = if self.is_sparse(row, 0) {
+            2
+        } else {
+            ROUND_TERMS_MIN
+        };
+        let of_enough = |sums: &Sums, value: f64| sums.fit_despite_id(value, count_min);
+        let unless_round = |sums: &Sums, value: f64| {
+            let digits = value.abs().to_string().replace('.', "");
+            if digits.trim_matches('0').len() <= ROUND_DIGITS_MAX {
+                return Fit::Far;
+            }
+            sums.fit_despite_id(value, 2)
+        };
+        self.fits(figures, of_enough).min() == Some(Fit::Exact)
+            || self.fits(figures, unless_round).max() == Some(Fit::Exact)
+    }
+
+    /// Returns whether each figure adds up at least `count_min` bookings, or repeats the one above
+    /// like a balance.
+    fn is_total_of_statement(&self, row: &Row, figures: &[Figure], count_min: u64) -> bool {
+        let of_bookings = |sums: &Sums, value: f64| sums.fit_of_statement(value, count_min);
         let or_balance = |sums: &Sums, value: f64| {
             if value == sums.last {
                 return Fit::Exact;
             }
-            sums.fit_of_statement(value)
+            of_bookings(sums, value)
         };
         !self.has_id(row)
-            && self.fits(figures, Sums::fit_of_statement).max() == Some(Fit::Exact)
+            && self.fits(figures, of_bookings).max() == Some(Fit::Exact)
             && self.fits(figures, or_balance).min() == Some(Fit::Exact)
     }
 
@@ -369,6 +495,10 @@ impl Detector {
             let is_choice = above.is_restricted && !cell.is_empty();
             is_choice || figures[index] == [None; 2] && above.is_like_codes(cell)
         })
+    }
+
+    fn figures(&self, row: &Row) -> Vec<Figure> {
+        Vec::from_iter((0..self.columns.len()).map(|index| self.figure(row, index)))
     }
 
     fn figure(&self, row: &Row, index: usize) -> Figure {

@@ -1,4 +1,4 @@
-//! The words for truth values, which are not part of Unicode's locale data for programs.
+//! The words for truth values and totals, which are not part of Unicode's locale data for programs.
 
 /// What spreadsheets call the two truth values.
 const TRUE_WORDS: &str = "true wahr vrai vero verdadero verdadeiro waar sant sann sand tosi \
@@ -10,6 +10,19 @@ const FALSE_WORDS: &str = "false falsch faux falso onwaar falskt usann falsk ep�
 /// What people and business systems write instead.
 const YES_WORDS: &str = "1 x y yes j ja oui sí sì si sim tak ano kyllä evet igen да";
 const NO_WORDS: &str = "0 n no nein nee nej nei non não nie ne ei hayır nem нет";
+
+/// The labels of totals. Those of the first list also begin names, so they count only on their own.
+const TOTAL_WORDS: &str = "total totals totale totaal summe summa gesamt razem итого 合計 合计";
+const TOTAL_STARTS: &str =
+    "subtotal subtotaal soustotal grandtotal zwischensumme gesamtsumme 小計 小计";
+
+/// Returns whether a cell with these `letters` calls its row a total.
+pub(crate) fn is_total(letters: &str) -> bool {
+    is_listed(TOTAL_WORDS, letters)
+        || TOTAL_STARTS
+            .split(' ')
+            .any(|start| letters.starts_with(start))
+}
 
 /// Returns whether `word` is one of the words of `list`, which are separated by spaces.
 pub(crate) fn is_listed(list: &str, word: &str) -> bool {

@@ -41,6 +41,12 @@ fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped
         ("A;-2|B;500|C;-900|D;20|Out;-902|In;520", "rrrr??"),
         ("A;-2|B;500|C;-900|D;20|Out;902|In;520", "rrrr??"),
         ("A;-2|B;500|C;-900|Out;-902|In;500", "rrr??"),
+        ("A;-2|B;500|C;-900|In;500|Out;-902", "rrr??"),
+        ("A;-20|B;500|C;30|Out;20|In;530", "rrr??"),
+        ("A;-20|B;500|Out;-20|In;500", "rr??"),
+        ("Pay;900|Rent;-70|Food;-8|Pay;900|Rent;-70", "rrrrr"),
+        ("A;1250|B;80|Sub-total, first floor;1200|C;400", "rr?r"),
+        ("A;1250|B;80|TOTAL:;12|C;400", "rr?r"),
         ("A;-20|B;-30|C;8|;50", "rrr?"),
         ("Total;30|A;10|B;20", "?rr"),
         ("Deposit;500|Balance;500", "r?"),
@@ -56,9 +62,14 @@ fn a_row_that_may_be_a_subtotal_stops_the_import_and_only_a_clear_one_is_skipped
 }
 
 #[test]
-fn an_id_tells_a_record_from_a_subtotal() {
+fn an_id_excuses_only_a_sum_that_can_be_chance() {
     for (rows, want) in [
-        ("1,a,50|2,b,50|3,,100", "rrr"),
+        ("1,a,10|2,b,20|3,c,30", "rrr"),
+        ("1,a,0|2,b,4.95|3,c,4.95", "rrr"),
+        ("1,a,50|2,b,50|3,,100", "rr?"),
+        ("1,a,50|2,b,50|3,Total,100", "rr?"),
+        ("1,a,1250|2,b,80|3,East,1330|4,c,7", "rr?r"),
+        ("1,a,10|2,b,20|3,c,25|4,d,45|5,East,100", "rrrr?"),
         ("A-1,a,50|A-2,b,50|Total 2026,,100|A-3,c,1", "rrsr"),
         ("1,a,50|2,b,50|,,100|3,c,7|,,7", "rrsrs"),
         ("Weber,Ulm,10|Stone,Bath,25|Lee,York,35", "rr?"),
@@ -76,6 +87,24 @@ fn an_id_tells_a_record_from_a_subtotal() {
 
     let file = "day,text,amount|1.3.2026,a,-2|2.3.2026,b,50|3.3.2026,c,-9|31.3.2026,Debits,-11";
     assert_eq!(verdicts(file, "in=bookings/ totals=skip"), "rrr?");
+}
+
+#[test]
+fn a_row_with_an_amount_stops_the_import_if_it_lacks_what_nearly_all_others_have() {
+    for (rows, want) in [
+        ("1,a,m,2,50|2,b,m,3,70|3,East,,,999|4,c,m,8,9", "rr?r"),
+        ("1,East,,,999|2,a,m,2,50|3,b,m,3,70|4,c,m,8,9", "?rrr"),
+        ("1,a,m,2,50|2,b,m,3,70|3,East,,,|4,c,m,8,9", "rrrr"),
+        ("1,a,m,2,50|2,b,,3,70|3,c,m,,11|4,d,m,8,9", "rrrr"),
+        ("1,a,m,2,50|2,b,m,3,70|3,c,,,11|4,d,,,9", "rrrr"),
+    ] {
+        let file = format!("id,name,unit,count,amount|{rows}");
+        let words = "count:number amount:number totals=skip";
+        assert_eq!(verdicts(&file, words), want, "{rows}");
+    }
+
+    let file = "day,text,amount|1.3.2026,a,5|2.3.2026,b,6|,Limit,900|3.3.2026,c,17";
+    assert_eq!(verdicts(file, "in=bookings/"), "rr?r");
 }
 
 #[test]
