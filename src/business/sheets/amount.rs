@@ -140,6 +140,15 @@ pub(crate) fn is_amount(cell: &str) -> bool {
     readings(cell) != [None, None]
 }
 
+/// Returns whether `cell` is an amount with the mark `CR` or `DR`.
+pub(crate) fn is_debit_or_credit(cell: &str) -> bool {
+    let cell = cell.trim_end_matches('.').to_ascii_uppercase();
+    let mut rests = ["CR", "DR"]
+        .into_iter()
+        .filter_map(|mark| cell.strip_suffix(mark));
+    rests.any(is_amount)
+}
+
 /// Returns `cell` as a JSON number with a decimal point, and with a decimal comma.
 pub(crate) fn readings(cell: &str) -> [Option<String>; 2] {
     let amount = Amount::split(cell);

@@ -90,7 +90,7 @@ impl Column {
             options.offset(),
             options.rulebook.as_ref(),
         );
-        notation.decimal = layout.decimal.or(notation.decimal);
+        notation.stated_decimal = layout.decimal;
         notation.order = layout.order.or(notation.order);
         notation.currency.clone_from(&layout.unit);
         Self::with_notation(index, layout, field, notation)

@@ -70,6 +70,11 @@ pub enum Problem {
     NoField { name: String },
     #[error("an export cannot get other columns, or a key from several columns")]
     ReshapedExport,
+    #[error(
+        "the column {} is no field, so a workbook can neither change nor copy its cells",
+        shown(name)
+    )]
+    ColumnWithoutField { name: String },
     #[error("this workbook from a desk has lost the hidden column that tells what was edited")]
     Unstamped,
     #[error("no column is named {}. The columns seem to be: {found}", shown(name))]
@@ -139,6 +144,8 @@ pub enum Doubt {
     ExportedNumber(&'static str),
     /// It can be read in the ways that this describes.
     Could(&'static str),
+    /// It is marked as a debit or a credit.
+    DebitOrCredit,
     /// It does not meet this demand of the rulebook.
     Needs(String),
     /// It is a time in an unknown zone.
@@ -179,6 +186,10 @@ impl Doubt {
                 format!("{place} is not {expected}")
             }
             Self::Could(readings) => format!("{place} can {readings}"),
+            Self::DebitOrCredit => format!(
+                "{place} can be positive or negative, because a bank and its customer give CR and \
+                 DR opposite signs"
+            ),
             Self::Needs(demand) => {
                 format!("{place} does not fit the rulebook: {column} must {demand}")
             }
@@ -299,6 +310,13 @@ impl Problem {
                 &format!("choose the types of their columns, such as {types:?}"),
             ),
             Self::Unstamped => "export the list again, and keep its hidden columns".into(),
+            Self::ColumnWithoutField { name } => either(
+                &format!(
+                    "delete the column, or ignore it with --omit {}",
+                    shown(name)
+                ),
+                "delete the column from the workbook",
+            ),
             Self::ReshapedExport => "rename or remove the columns in the file instead".into(),
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()
@@ -363,6 +381,10 @@ impl Problem {
                     column,
                     Kind::Number,
                 ),
+                Doubt::DebitOrCredit => {
+                    "remove both marks, and give a minus sign to the amounts that are negative"
+                        .into()
+                }
                 Doubt::Uncalculated => RECALCULATE.into(),
                 Doubt::MergedNumber => "unmerge the cells".into(),
                 Doubt::Needs(_) | Doubt::Control => CORRECT_ROW.into(),

@@ -183,7 +183,7 @@ impl Evidence {
         }
 
         let kind = layout.kind.unwrap_or(column.kind);
-        if matches!(kind, Kind::Number | Kind::Integer) && column.notation.decimal.is_none() {
+        if matches!(kind, Kind::Number | Kind::Integer) && column.notation.decimal().is_none() {
             layout.decimal = self.decimals.settled(DECIMALS);
         }
         if kind == Kind::Date && column.notation.order.is_none() {

@@ -106,7 +106,9 @@ pub(super) fn write<'b>(
 
     let mut writer = ListWriter::new(rulebook.parsed.as_ref(), view.space(), &columns, zone)?;
     for row in rows {
-        writer.push(&text_of(row.key()), |column| cell_in(row, column))?;
+        writer.push(&text_of(row.key()), row.height(), |column| {
+            cell_in(row, column)
+        })?;
     }
     let gaps = Vec::from_iter(gaps.iter().map(|gap| gap.message.as_str()));
     Ok(writer.finish(&gaps)?)

@@ -4,13 +4,14 @@ use std::fs;
 
 use consortium_client::entries::Content;
 use consortium_records::Mode;
+use consortium_sheets::{ListColumn, ListWriter, Preview, Zone};
 
 use super::Step::{Compare, Read, Try, Write};
 use super::plan::{Found, Plan};
 use super::*;
 use crate::procedure::{RunError, run};
 use crate::testing::{
-    APPLICATION, FORGETTABLE, Owner, SPACES, TestLedger, assert_decides, interrupted,
+    APPLICATION, FORGETTABLE, Owner, PLAIN, SPACES, TestLedger, assert_decides, interrupted,
 };
 
 #[test]
@@ -92,7 +93,7 @@ fn import<'a>(
         key_column: "key".into(),
         ..Default::default()
     };
-    let reader = consortium_sheets::Preview::of(File::open(path).unwrap(), layout)
+    let reader = Preview::of(File::open(path).unwrap(), layout)
         .and_then(Reader::new)
         .unwrap();
 
@@ -152,4 +153,54 @@ async fn a_cancelled_import_begins_no_batch() {
     let counts = run(resumed, &mut drop::<Event>).await.unwrap();
     assert_eq!((counts.unchanged, counts.created), (0, 2));
     assert_written_once(&owner, FORGETTABLE, 2).await;
+}
+
+/// Returns the row of a desk's workbook in which `count` was changed from 1 to 2.
+fn edited_row(exported_height: u64) -> Entry {
+    let text = "edition = 2\n[spaces.plain]\nowner = 'alice'\nfields.count = 'integer'";
+    let rulebook = Rulebook::parse(text).unwrap();
+    let read = |file: Vec<u8>| {
+        let options = consortium_sheets::Options {
+            prefix: PLAIN.into(),
+            rulebook: Some(rulebook.clone()),
+            ..Default::default()
+        };
+        let reader = Preview::of(io::Cursor::new(file), options).and_then(Reader::new);
+        reader.unwrap().next().unwrap().unwrap()
+    };
+
+    let space = &rulebook.spaces()[0];
+    let columns = [ListColumn::Field(&space.fields[0])];
+    let mut writer = ListWriter::new(None, space, &columns, &Zone::default()).unwrap();
+    writer
+        .push("a", Some(exported_height), |_| Ok("1".into()))
+        .unwrap();
+    let edit = serde_json::to_value(read(writer.finish(&[]).unwrap()).edit).unwrap();
+
+    let stamp = &edit["stamp"];
+    read(format!("Key (exported),Count,Stamp of the export\na,2,{stamp}").into_bytes())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_edit_is_not_written_again_after_a_colleague_has_undone_it() {
+    let members = TestLedger::start(APPLICATION, 1).await;
+    let Owner {
+        client, entries, ..
+    } = Owner::with_spaces(&members, Mode::Change).await;
+    let judge = Judge::new(client, entries.clone(), None, Existing::Update);
+
+    entries.write("plain/a", r#"{"count":1}"#).await.unwrap();
+    let exported = entries.read("plain/a").await.unwrap();
+    let row = edited_row(exported.height.unwrap().0);
+    assert_eq!(judge.decide(&row).await.unwrap().plan.version(), Some(1));
+
+    for (value, want) in [
+        (r#"{"count":1,"note":"new"}"#, Plan::Write { version: 2 }),
+        (r#"{"count":2,"note":"new"}"#, Plan::Unchanged),
+        (r#"{"count":1,"note":"new"}"#, Plan::Outdated),
+        (r#"{"count":1}"#, Plan::Outdated),
+    ] {
+        entries.write("plain/a", value).await.unwrap();
+        assert_eq!(judge.decide(&row).await.unwrap().plan, want, "{value}");
+    }
 }

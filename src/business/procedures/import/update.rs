@@ -8,12 +8,15 @@
 //! - An update restores no erased field, gives no private value other readers, and removes a field
 //!   only if its cell was cleared in the desk's workbook. Enforced by `plan_update`. Tested by
 //!   `an_update_changes_only_the_columns_of_its_file`.
+//! - An edit in the desk's workbook is never written over a change of its field since the export,
+//!   even one that has restored the exported value. Tested by
+//!   `an_edit_is_not_written_again_after_a_colleague_has_undone_it`.
 
 use bytes::Bytes;
 use consortium_client::entries::{Content, Hidden};
 use consortium_records::Version;
 use consortium_rulebook::Space;
-use consortium_sheets::{Entry, comparable_field};
+use consortium_sheets::{Edit, Entry, comparable_field};
 
 use super::decision::{Decision, filled_fields, readers, to_json};
 use super::plan::{Found, Plan};
@@ -80,6 +83,12 @@ impl Judge {
         let skip = |plan| Ok(Decision::without_effects(plan, has_value));
         let refuse = |refusal| Ok(Decision::refused(refusal, has_value));
 
+        let outdated = if self.existing == Existing::Keep {
+            Plan::Keep
+        } else {
+            Plan::Outdated
+        };
+
         let record = records.get(stored_key);
         let (found, content) = match record {
             Some(record) => (Found::Other, record.content.clone()),
@@ -105,8 +114,7 @@ impl Judge {
         let (merged, changed) = match merged {
             Some(merged) => merged,
             None if row.edit.is_none() => return refuse(Refusal::Unreadable),
-            None if self.existing == Existing::Keep => return skip(Plan::Keep),
-            None => return skip(Plan::Outdated),
+            None => return skip(outdated),
         };
         if changed.is_empty() {
             return skip(Plan::Unchanged);
@@ -129,6 +137,13 @@ impl Judge {
                 let field = field.name.clone();
                 return refuse(Refusal::Hidden { field });
             }
+        }
+
+        if let Some(edit) = &row.edit
+            && !edit.is_from(now.height)
+            && Box::pin(self.may_have_changed(&row.key, edit, &changed)).await?
+        {
+            return skip(outdated);
         }
 
         let plan = Plan::of(found, now.number, row.exported_version, self.existing);
@@ -157,6 +172,30 @@ impl Judge {
             merged: Some(self.without_computed(&row.key, merged, &changed)),
             ..Decision::without_effects(plan, has_value)
         })
+    }
+
+    /// Returns whether a version of `key` since the export had another value in one of the
+    /// `fields`, or is no longer known.
+    async fn may_have_changed(
+        &self,
+        key: &[u8],
+        edit: &Edit,
+        fields: &[String],
+    ) -> Result<bool, Error> {
+        let mut versions = self.entries.history(key).await?;
+        while let Some(version) = versions.next().await? {
+            if version.height.is_some_and(|height| edit.is_from(height.0)) {
+                return Ok(false);
+            }
+
+            let Content::Value(record) = &version.content else {
+                break;
+            };
+            if !edit.has_exported_values(record, fields) {
+                break;
+            }
+        }
+        Ok(true)
     }
 
     /// Returns why `value` does not fit the fields of its space, if it does not.

@@ -1,10 +1,11 @@
 //! Reads the desk's workbook as the edits that a person has made in it.
 //!
 //! A workbook cannot hold every value exactly, and it has only some columns. So each row has a
-//! stamp in a hidden column, which is a set of short hashes: of its key, of each cell as it was
-//! written, and of each value as it was stored. A cell whose hash is in the stamp has not been
-//! edited, and leaves its value alone. An edited one replaces its value only if that is still in
-//! the stamp, so it never undoes a later change. A set lets people move or delete columns.
+//! stamp in a hidden column, which is a set of short hashes: of its key, of the height of its
+//! record's version, of each cell as it was written, and of each value as it was stored. A cell
+//! whose hash is in the stamp has not been edited, and leaves its value alone. An edited one
+//! replaces its value only if every version since the export has had the value in the stamp, so it
+//! never undoes a later change. A set lets people move or delete columns.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ use crate::layout::ColumnLayout;
 use crate::notation::{Notation, find_field};
 use crate::options::Options;
 use crate::reader::Entry;
-use crate::row::{Row, tidy};
+use crate::row::{Row, field_name, tidy};
 
 pub(super) const STAMP_HEADING: &str = "Stamp of the export";
 /// With 50 columns, fewer than one edit in a million million is overlooked.
@@ -37,6 +38,8 @@ pub(super) struct Stamp(pub(super) String);
 /// Something that a stamp can contain.
 pub(super) enum Mark<'a> {
     Key(&'a [u8]),
+    /// The height of the block that has written the exported version.
+    Height(u64),
     /// A heading, and the text with which a cell below it is read.
     Cell(&'a str, &'a str),
     /// The name of a field, and its JSON.
@@ -49,6 +52,7 @@ impl Mark<'_> {
     fn hash(&self) -> String {
         let digest = match self {
             Self::Key(key) => sha256(&[b"key ".as_slice(), *key]),
+            Self::Height(height) => sha256(&[format!("height {height}").as_bytes()]),
             Self::Cell(heading, text) => {
                 // Programs differ in how they save control characters, and midnight is a day.
                 let text = text.replace(|c: char| c.is_control() && c != '\n', "");
@@ -94,8 +98,23 @@ impl Edit {
         self.values.is_empty()
     }
 
+    /// Returns whether the row was exported from the version that was written at `height`.
+    pub fn is_from(&self, height: u64) -> bool {
+        self.stamp.has(&Mark::Height(height))
+    }
+
+    /// Returns whether `record` has the exported values in the fields with these `names`.
+    pub fn has_exported_values(&self, record: &[u8], names: &[String]) -> bool {
+        let fields = json::fields(record);
+        names.iter().all(|name| {
+            let value = fields.get(name).map_or("null", |value| value.get());
+            self.stamp.has(&Mark::Value(name, value))
+        })
+    }
+
     /// Returns `record` with the edits, and the names of the fields that they change. Returns
-    /// `None` if somebody has changed one of those since the export.
+    /// `None` if one of those lacks its exported value. The caller must also check the versions
+    /// between the export and `record`, because somebody may have restored that value on purpose.
     pub fn apply(&self, record: &[u8]) -> Option<(Vec<u8>, Vec<String>)> {
         if self.is_empty() {
             return Some((record.to_vec(), Vec::new()));
@@ -137,8 +156,14 @@ impl EditedList {
         stamp_index: usize,
         options: &Options,
     ) -> Result<Self, Error> {
-        if !options.renamed.is_empty() || !options.omitted.is_empty() {
+        if !options.renamed.is_empty() {
             return Err(Problem::ReshapedExport.into());
+        }
+        let mut omitted = Vec::new();
+        for name in &options.omitted {
+            let mut headings = header.cells.iter();
+            let index = headings.position(|heading| field_name(heading) == field_name(name));
+            omitted.push(index.ok_or_else(|| header.lacks(name))?);
         }
         let key_index = header.cells.iter().position(|cell| cell == KEY_HEADING);
         let key_index = key_index.ok_or_else(|| header.lacks(KEY_HEADING))?;
@@ -147,7 +172,7 @@ impl EditedList {
         let rulebook = options.rulebook.as_ref();
         let mut columns: Vec<Column> = Vec::new();
         for (index, heading) in header.cells.iter().enumerate() {
-            if index == key_index || index == stamp_index {
+            if index == key_index || index == stamp_index || omitted.contains(&index) {
                 continue;
             }
 
@@ -246,6 +271,10 @@ fn read(column: &Column, row: &Row) -> Result<String, Problem> {
     }
 
     let heading = &column.layout.heading;
+    if column.field.is_none() {
+        let name = heading.clone();
+        return Err(Problem::ColumnWithoutField { name });
+    }
     Err(Problem::Mismatch {
         column: heading.clone(),
         what: format!("{} in the column {}", shown(cell), shown(heading)),

@@ -188,7 +188,7 @@ impl Listing {
         // No note could tell the user that UTC is assumed, because the rows are read only once.
         let zone = options.utc_offset.clone();
         let mut notation = Notation::new(options.layout.locale, zone, options.rulebook.as_ref());
-        notation.decimal = Some(decimal);
+        notation.stated_decimal = options.layout.locale.is_none().then_some(usual);
         Ok(Self {
             notation,
             separator,

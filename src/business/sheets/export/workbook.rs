@@ -168,7 +168,7 @@ impl<'a> ListWriter<'a> {
         })
     }
 
-    /// Adds a row. Its `key` has no prefix.
+    /// Adds a row. Its `key` has no prefix, and its version was written at `height`.
     ///
     /// # Errors
     ///
@@ -176,6 +176,7 @@ impl<'a> ListWriter<'a> {
     pub fn push(
         &mut self,
         key: &str,
+        height: Option<u64>,
         cell_in: impl Fn(ListColumn<'a>) -> ListCell,
     ) -> Result<(), WorkbookError> {
         let notation = &self.notation;
@@ -183,6 +184,9 @@ impl<'a> ListWriter<'a> {
         stamp.add(&Mark::Key(
             &[&self.space.prefix[..], key.as_bytes()].concat(),
         ));
+        if let Some(height) = height {
+            stamp.add(&Mark::Height(height));
+        }
 
         let mut row = Vec::new();
         for (column, heading) in &self.columns {

@@ -30,8 +30,10 @@ pub struct Notation {
     pub(crate) zone: Option<Zone>,
     /// The label of each company that the rulebook names.
     companies: BTreeMap<String, String>,
-    /// A layout can override the locale in these two. Without them, a text must have one reading.
-    pub(crate) decimal: Option<char>,
+    /// The decimal sign that a layout states in place of the locale's. The other of point and comma
+    /// then separates thousands.
+    pub(crate) stated_decimal: Option<char>,
+    /// A layout can override the locale in this too. Without it, a date must have one reading.
     pub(crate) order: Option<Order>,
     /// The only currency that a number may show.
     pub(crate) currency: Option<String>,
@@ -54,7 +56,7 @@ impl Notation {
             locale,
             zone: zone.into(),
             companies,
-            decimal: locale.map(|locale| locale.decimal),
+            stated_decimal: None,
             order: locale.and_then(|locale| locale.order),
             currency: None,
         }
@@ -133,6 +135,12 @@ impl Notation {
             (Err(_), _) if stored.starts_with("9999-12-3") => stored.get(..19)?.parse().ok(),
             (Err(_), _) => None,
         }
+    }
+
+    /// Returns the decimal sign. Without one, a number must have one reading.
+    pub(crate) fn decimal(&self) -> Option<char> {
+        self.stated_decimal
+            .or(self.locale.map(|locale| locale.decimal))
     }
 
     fn conventions(&self) -> Option<&'static Conventions> {

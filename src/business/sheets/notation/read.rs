@@ -4,7 +4,7 @@ use consortium_rulebook::{self as rulebook, Field};
 use jiff::tz::AmbiguousOffset;
 
 use super::Notation;
-use crate::amount::{Amount, can_mean, unit_code};
+use crate::amount::{Amount, can_mean, is_debit_or_credit, unit_code};
 use crate::column::Kind;
 use crate::conventions::visible;
 use crate::date::{self, Date, Order};
@@ -95,7 +95,7 @@ impl Notation {
 
     /// Returns the JSON for a number, which may show its `unit`.
     pub(super) fn number(&self, cell: &str, unit: Option<&str>) -> Result<String, Doubt> {
-        let wrong = || Doubt::Not(number::example(self.decimal.unwrap_or('.')));
+        let wrong = || Doubt::Not(number::example(self.decimal().unwrap_or('.')));
 
         let mut text = self.usual(cell);
         if let Some(conventions) = self.conventions()
@@ -106,7 +106,11 @@ impl Notation {
 
         let bare = unit.and_then(|unit| text.strip_suffix(unit));
         let bare = bare.filter(|bare| bare.ends_with(|c: char| c.is_ascii_digit() || c == ' '));
-        let amount = Amount::split(bare.unwrap_or(&text)).ok_or_else(wrong)?;
+        let amount = match Amount::split(bare.unwrap_or(&text)) {
+            Some(amount) => amount,
+            None if is_debit_or_credit(&text) => return Err(Doubt::DebitOrCredit),
+            None => return Err(wrong()),
+        };
 
         if let Some(sign) = amount.currency {
             // Without a unit, `19%` can stand for 19 or 0.19.
@@ -119,9 +123,25 @@ impl Notation {
             }
         }
 
-        let decimal = self.decimal.or_else(|| amount.decimal());
+        let decimal = self.decimal().or_else(|| amount.decimal());
         let decimal = decimal.ok_or(Doubt::Could("be read as different numbers"))?;
-        amount.to_json(decimal).ok_or_else(wrong)
+        let json = amount.to_json(decimal).ok_or_else(wrong)?;
+
+        // French separates thousands with a space, so `1.250` may as well have a decimal point.
+        let other = if decimal == ',' { '.' } else { ',' };
+        if self.stated_decimal.is_none()
+            && self
+                .conventions()
+                .is_some_and(|conventions| conventions.group != other)
+            && amount.digits.contains(other)
+            && amount.to_json(other).is_some()
+        {
+            return Err(Doubt::Could(
+                "be read as different numbers, because the locale has neither thousands nor \
+                 fractions with this sign",
+            ));
+        }
+        Ok(json)
     }
 
     fn date_text(&self, field: Option<&Field>, cell: &str) -> Result<String, Doubt> {

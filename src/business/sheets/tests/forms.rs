@@ -33,10 +33,11 @@ fn a_stated_number_can_have_a_sign_or_a_currency_on_either_side() {
         assert_eq!(column(cells, &words).join(" "), want);
     }
 
-    for cell in [
-        "--5", "(5", "(-5)", "5 MIO", "5 CR", "19%", "€5 €", "1-2", "-",
-    ] {
+    for cell in ["--5", "(5", "(-5)", "5 MIO", "19%", "€5 €", "1-2", "-"] {
         assert_fails(&column(cell, "x:number"), "line 2*is not a number such as");
+    }
+    for cell in ["12.50 CR", "1,250.00Dr."] {
+        assert_fails(&column(cell, "x:number"), "positive or negative*minus sign");
     }
     assert_fails(&column("$5|€6", "x:number"), "line 3*another currency");
     assert_fails(&column("1.234 €", "x:number"), "line 2*different numbers");

@@ -11,6 +11,7 @@ use rand::{RngExt, SeedableRng};
 use rust_xlsxwriter::{Format, Workbook};
 use serde_json::json;
 
+use super::{assert_fails, read_with};
 use crate::date::Order;
 use crate::declared::column_kind;
 use crate::json::object;
@@ -125,6 +126,12 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
         ("", "net", "5%", None),
         ("", "count", "19%", None),
         ("", "net", "1.250", None),
+        ("fr-FR", "net", "1.250", None),
+        ("fr-CH", "net", "1.250", None),
+        ("de-CH", "net", "1,250", None),
+        ("de-DE", "net", "1.250", Some("1250")),
+        ("fr-FR", "net", "1 250", Some("1250")),
+        ("fr-FR", "net", "1.250,50", Some("1250.50")),
         ("ar-EG", "net", "١٬٢٥٠٫٥", Some("1250.5")),
         ("de", "due", "4. Mrz 26", Some("2026-03-04")),
         ("es", "due", "4 de marzo de 2026", Some("2026-03-04")),
@@ -343,7 +350,7 @@ fn workbook_of(rulebook: &Rulebook, fields: &[&Field], zone: &Zone, records: &[S
             let value = values.get(&field.name);
             Ok(value.map_or("null", |value| value.get()).into())
         };
-        writer.push(&format!("{id:03}"), cell_in).unwrap();
+        writer.push(&format!("{id:03}"), None, cell_in).unwrap();
     }
     writer.finish(&[]).unwrap()
 }
@@ -574,6 +581,31 @@ fn a_copied_row_becomes_a_record_only_with_all_its_columns() {
 
     let other = Rulebook::parse(&RULEBOOK.replace("count =", "pieces =")).unwrap();
     assert!(imported(&file, &other, Locale::COMMAS, &zone)[0].is_err());
+}
+
+#[test]
+fn a_column_that_was_added_to_a_workbook_is_refused_unless_it_is_omitted() {
+    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
+    let records = [r#"{"id":"000"}"#.into()];
+    let file = workbook_of(
+        &rulebook,
+        &[field(&rulebook, "id")],
+        &Zone::default(),
+        &records,
+    );
+    let file = typed_into(&typed_into(&file, (0, 2), "Notes"), (1, 2), "Call them");
+
+    let mut options = Options {
+        prefix: "bills/".into(),
+        rulebook: Some(rulebook),
+        ..Options::default()
+    };
+    assert_fails(
+        &read_with(&file, options.clone()),
+        "line 2*--omit \"Notes\"",
+    );
+    options.omitted.push("notes".into());
+    assert_eq!(read_with(&file, options), [r#"bills/000 {"id":"000"}"#]);
 }
 
 #[test]
