@@ -7,8 +7,6 @@ use consortium_books::{
     Absence, Archive, Book, Books, Rebuilt, ReplayedClosings, locations, rebuild_book,
 };
 use consortium_client::AskError;
-use consortium_client::entries::Entries;
-use consortium_crypto::SecretKey;
 use consortium_datadir::keys;
 use consortium_offline::{Archiver, VerifyArchive, audit_archive};
 use consortium_records::{Operation, Query, Range, Rules, Transaction, Who};
@@ -18,12 +16,10 @@ use tokio::task::block_in_place;
 
 use super::*;
 use crate::ledger::{Clients, QUICK};
-use crate::testing::{APPLICATION, TestLedger};
+use crate::testing::{APPLICATION, TestLedger, client_of, execute};
 
 struct Scene {
     ledger: Ledger,
-    entries: Entries,
-    identity: SecretKey,
     running: TestLedger,
 }
 
@@ -32,30 +28,8 @@ fn open(path: &Path) -> Objects {
 }
 
 impl Scene {
-    async fn start() -> Self {
-        let running = TestLedger::start(APPLICATION, 1).await;
-        let ledger = running.connect();
-        let identity = keys::identity(&running.dir(0)).unwrap();
-        Self {
-            entries: ledger
-                .records_client(identity.clone())
-                .await
-                .unwrap()
-                .entries(),
-            ledger,
-            identity,
-            running,
-        }
-    }
-
     async fn execute(&self, operation: Operation) {
-        let bytes = operation.to_bytes().unwrap().into();
-        let submitted = self
-            .ledger
-            .records_submit(self.identity.clone(), bytes)
-            .await;
-        let result = submitted.unwrap().result.unwrap();
-        assert_eq!(result.code, 0, "{operation:?}: {result:?}");
+        execute(&self.running, 0, operation).await;
     }
 
     /// Makes blocks until the only closing has `phase`, or with `None` until there is none.
@@ -130,7 +104,10 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
-    let scene = Scene::start().await;
+    let running = TestLedger::start(APPLICATION, 1).await;
+    let entries = client_of(&running, 0).await.entries();
+    let ledger = running.connect();
+    let scene = Scene { ledger, running };
     let prefix = || Bytes::from("p/");
     let rules = Rules {
         writers: [Who::Everybody].into(),
@@ -139,16 +116,16 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     };
     scene.execute(Operation::CreateSpace(prefix(), rules)).await;
     for key in ["p/kept", "p/erased", "p/forgotten"] {
-        scene.entries.write(key, "first").await.unwrap();
+        entries.write(key, "first").await.unwrap();
     }
-    scene.entries.forget("p/forgotten").await.unwrap();
+    entries.forget("p/forgotten").await.unwrap();
 
     // An earlier closing of the same prefix had other pages.
     scene.execute(Operation::Close(prefix())).await;
     scene.until_phase(Some(Phase::Copying)).await;
     scene.execute(Operation::CancelClosing(prefix())).await;
     scene.until_phase(None).await;
-    scene.entries.write("p/kept", "second").await.unwrap();
+    entries.write("p/kept", "second").await.unwrap();
     scene.archive().await;
 
     scene.execute(Operation::Close(prefix())).await;
@@ -222,7 +199,7 @@ async fn a_lost_book_is_rebuilt_from_blocks_without_its_erased_values() {
     assert_eq!(served, [&b"p/kept=first"[..], b"p/kept=second"]);
 
     // The archive still has these values, but the member's state says that they are erased.
-    scene.entries.forget("p/kept").await.unwrap();
+    entries.forget("p/kept").await.unwrap();
     let kept = stand_ins.iter().find(|it| it.key == "p/kept").unwrap();
     let refusal = members.salted(&kept.key, kept.digest).await.unwrap_err();
     let forgotten = consortium_api::ProblemCode::Forgotten;

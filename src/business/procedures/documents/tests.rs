@@ -5,6 +5,7 @@ use std::path::Path;
 
 use consortium_api::Wait;
 use consortium_application::kv;
+use consortium_client::entries::Entries;
 use consortium_documents::Document;
 use consortium_records::{Code, Mode};
 use consortium_rulebook::Rulebook;
@@ -24,6 +25,16 @@ fn document(is_stored: bool) -> Document {
         value["secret"] = digits.into();
     }
     Document::from_json(value.to_string().as_bytes()).unwrap()
+}
+
+fn lookup<'a>(entries: &'a Entries, key: &str, proof: &'a Path) -> Lookup<'a> {
+    Lookup {
+        entries,
+        key: key.to_owned().into(),
+        field: None,
+        at: None,
+        proof: Some(proof),
+    }
 }
 
 #[test]
@@ -68,13 +79,7 @@ async fn a_document_is_recorded_and_fetched_in_every_kind_of_space() {
         let removed = store.join(rejected.document.id().unwrap());
         assert!(!removed.join("00000000").exists(), "{prefix}");
 
-        let lookup = Lookup {
-            entries: &owner.entries,
-            key: key.clone().into(),
-            field: None,
-            at: None,
-            proof: Some(&proof),
-        };
+        let lookup = lookup(&owner.entries, &key, &proof);
         let transfer = Transfer {
             store: store.to_str(),
             out: Some(&out),
@@ -110,13 +115,7 @@ async fn a_proof_of_a_document_discloses_nothing_else_of_a_confidential_value() 
             let put = put.to_bytes().unwrap().into();
             entries.submit(put, None, Wait::Durable).await.unwrap();
 
-            let lookup = Lookup {
-                entries: &entries,
-                key: key.clone().into(),
-                field: None,
-                at: None,
-                proof: Some(&proof),
-            };
+            let lookup = lookup(&entries, &key, &proof);
             let is_refused = match Get::of_entry(lookup, Transfer::default(), |_| {}).await {
                 Ok(_) => false,
                 Err(Error::WholeValueProof) => true,

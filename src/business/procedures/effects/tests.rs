@@ -7,9 +7,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::closing::{Close, Event, Member, Options};
-use crate::ledger::{Clients, Origin};
-use crate::testing::{APPLICATION, HEIGHT, Local, TestLedger};
-use crate::votes;
+use crate::ledger::Origin;
+use crate::testing::{APPLICATION, HEIGHT, Local, TestLedger, client_of, execute};
 
 #[test]
 fn prefixes_overlap_if_one_begins_with_the_other() {
@@ -87,20 +86,8 @@ struct Scene {
 impl Scene {
     /// Executes the operation `json` as the member `number`.
     async fn execute(&self, number: usize, json: Value) {
-        let secret = votes::identity(&self.running.dir(number)).unwrap();
-        let submitted = self
-            .ledger
-            .records_submit(secret, encode(&json))
-            .await
-            .unwrap();
-        let result = submitted.result.unwrap();
-        assert_eq!(result.code, 0, "{json}: {result:?}");
-    }
-
-    async fn write(&self, number: usize, key: &'static str) {
-        let secret = votes::identity(&self.running.dir(number)).unwrap();
-        let entries = self.ledger.records_client(secret).await.unwrap().entries();
-        entries.write(key, "{}").await.unwrap();
+        let operation = consortium_records::Operation::from_bytes(&encode(&json));
+        execute(&self.running, number, operation.unwrap()).await;
     }
 
     /// Closes `prefix` for both members, which leave the entries in place unless there is a copy.
@@ -176,7 +163,8 @@ async fn an_effect_names_the_entries_rules_agreements_and_books_that_a_step_reac
         (1, "packs/2027/1"),
         (0, "zone"),
     ] {
-        scene.write(writer, key).await;
+        let entries = client_of(&scene.running, writer).await.entries();
+        entries.write(key, "{}").await.unwrap();
     }
     scene.close("claims/2024/", true).await;
     scene.close("claims/2025/", false).await;

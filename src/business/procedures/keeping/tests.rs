@@ -16,10 +16,9 @@ use super::decision::*;
 use super::records::Record;
 use super::*;
 use crate::closing::{each_page, location_of};
-use crate::ledger::{Clients, Origin};
+use crate::ledger::Origin;
 use crate::testing::spaces::Company;
-use crate::testing::{APPLICATION, FORGETTABLE, Owner, PLAIN, TestLedger, key};
-use crate::votes;
+use crate::testing::{APPLICATION, FORGETTABLE, Owner, PLAIN, TestLedger, client_of, execute, key};
 
 struct Members {
     own: Ledger,
@@ -55,7 +54,7 @@ async fn keep(members: &TestLedger, number: usize, archive: &str) -> Run {
     keep_with(members, &members.connect(), number, archive).await
 }
 
-async fn keep_with(members: &TestLedger, all: &Ledger, number: usize, archive: &str) -> Run {
+fn keeper(members: &TestLedger, all: &Ledger, number: usize, archive: &str) -> Keeper<Members> {
     let apis = vec![all.apis()[number].clone()];
     let origin = Origin::Listed { has_tls: false };
     let connect = Members {
@@ -64,7 +63,11 @@ async fn keep_with(members: &TestLedger, all: &Ledger, number: usize, archive: &
     };
     let url = members.path(archive).display().to_string();
     let keeper = Keeper::new(&members.dir(number), &url, false, connect);
-    let mut keeper = keeper.unwrap().unwrap();
+    keeper.unwrap().unwrap()
+}
+
+async fn keep_with(members: &TestLedger, all: &Ledger, number: usize, archive: &str) -> Run {
+    let mut keeper = keeper(members, all, number, archive);
 
     let mut events = Vec::new();
     let mut report = |event| match event {
@@ -80,12 +83,22 @@ async fn keep_with(members: &TestLedger, all: &Ledger, number: usize, archive: &
     Run { events, problems }
 }
 
-/// Submits `operation` as member `number`, and returns its result code.
-async fn submit(members: &TestLedger, number: usize, operation: Operation) -> u16 {
-    let secret = votes::identity(&members.dir(number)).unwrap();
-    let ledger = members.connect();
-    let submitted = ledger.records_submit(secret, operation.to_bytes().unwrap().into());
-    submitted.await.unwrap().result.unwrap().code
+/// Runs a keeper until it reports `event` and nothing else.
+async fn keep_until(members: &TestLedger, number: usize, archive: &str, event: &'static str) {
+    until_async(event, async || {
+        (keep(members, number, archive).await == run_of(&[event], &[])).then_some(())
+    })
+    .await;
+}
+
+/// Starts `count` members, and writes `value` to `keys` in the spaces of the first one.
+async fn start(count: u16, keys: &[&'static str], value: &'static str) -> (TestLedger, Owner) {
+    let members = TestLedger::start(APPLICATION, count).await;
+    let owner = Owner::with_spaces(&members, Mode::default()).await;
+    for &key in keys {
+        owner.entries.write(key, value).await.unwrap();
+    }
+    (members, owner)
 }
 
 async fn closing(members: &TestLedger, prefix: &[u8]) -> Closing {
@@ -101,8 +114,7 @@ async fn closing(members: &TestLedger, prefix: &[u8]) -> Closing {
 
 /// Freezes `prefix` as member 0, and waits until it is sealed.
 async fn freeze(members: &TestLedger, prefix: &[u8]) {
-    let close = Operation::Close(prefix.to_vec().into());
-    assert_eq!(submit(members, 0, close).await, 0);
+    execute(members, 0, Operation::Close(prefix.to_vec().into())).await;
     until_async("a sealed closing", async || {
         closing(members, prefix).await.content
     })
@@ -122,7 +134,7 @@ async fn agree(members: &TestLedger, number: usize, prefix: &[u8]) {
         content: closing.content.unwrap(),
         location: None,
     };
-    assert_eq!(submit(members, number, operation).await, 0);
+    execute(members, number, operation).await;
 }
 
 async fn copies(members: &TestLedger, prefix: &str) -> usize {
@@ -335,11 +347,7 @@ async fn a_lost_copy_is_withdrawn_until_it_is_repaired_but_an_unreachable_one_is
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_shared_copy_counts_once_and_erasures_reach_every_known_archive() {
-    let members = &TestLedger::start(APPLICATION, 2).await;
-    let owner = Owner::with_spaces(members, Mode::default()).await;
-    for key in ["people/1", "people/2", "people/3"] {
-        owner.entries.write(key, "Ada").await.unwrap();
-    }
+    let (members, owner) = &start(2, &["people/1", "people/2", "people/3"], "Ada").await;
     freeze(members, FORGETTABLE.as_bytes()).await;
     for number in 0..2 {
         agree(members, number, FORGETTABLE.as_bytes()).await;
@@ -362,10 +370,7 @@ async fn a_shared_copy_counts_once_and_erasures_reach_every_known_archive() {
     assert_eq!(copies(members, FORGETTABLE).await, 1);
 
     // The members have dropped the keys, so this copy comes from the first one.
-    until_async("a second copy", async || {
-        (keep(members, 1, "b").await == run_of(&["confirmed"], &[])).then_some(())
-    })
-    .await;
+    keep_until(members, 1, "b", "confirmed").await;
     erase_with("blocks", "people/2", "b").await;
     assert_eq!(
         read(members, "b", "people/3").await,
@@ -385,17 +390,8 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
         is_forgettable: true,
         ..Rules::default()
     };
-    assert_eq!(
-        submit(members, 0, Operation::CreateSpace("staff/".into(), rules)).await,
-        0
-    );
-    let secret = votes::identity(&members.dir(0)).unwrap();
-    let entries = members
-        .connect()
-        .records_client(secret)
-        .await
-        .unwrap()
-        .entries();
+    execute(members, 0, Operation::CreateSpace("staff/".into(), rules)).await;
+    let entries = client_of(members, 0).await.entries();
 
     // The archive gets every value, and no marker of an erasure.
     let chain = members.connect().need_genesis().unwrap().chain();
@@ -443,12 +439,8 @@ async fn an_archive_loses_exactly_the_values_that_were_erased_before_the_closing
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_value_at_the_prefix_is_copied_but_a_book_without_it_is_not_withdrawn() {
-    let members = &TestLedger::start(APPLICATION, 1).await;
-    let owner = Owner::with_spaces(members, Mode::default()).await;
     let keys = ["people/1/", "people/1/0"];
-    for key in keys {
-        owner.entries.write(key, "Ada").await.unwrap();
-    }
+    let (members, _) = &start(1, &keys, "Ada").await;
     freeze(members, b"people/1/").await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
     for key in keys {
@@ -505,9 +497,7 @@ async fn a_secret_book_gets_the_grants_of_a_later_reader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_book_of_a_cancelled_closing_is_discarded() {
     // The second member never agrees, so the closing can still be cancelled.
-    let members = &TestLedger::start(APPLICATION, 2).await;
-    let owner = Owner::with_spaces(members, Mode::default()).await;
-    owner.entries.write("people/1", "Ada").await.unwrap();
+    let (members, _) = &start(2, &["people/1"], "Ada").await;
     freeze(members, FORGETTABLE.as_bytes()).await;
     agree(members, 0, FORGETTABLE.as_bytes()).await;
     until_async("a copy", async || {
@@ -533,12 +523,8 @@ async fn the_book_of_a_cancelled_closing_is_discarded() {
     };
     assert_eq!(held(), (true, 1));
 
-    let cancel = Operation::CancelClosing(FORGETTABLE.into());
-    assert_eq!(submit(members, 0, cancel).await, 0);
-    until_async("a discarded book", async || {
-        (keep(members, 0, "a").await == run_of(&["discarded"], &[])).then_some(())
-    })
-    .await;
+    execute(members, 0, Operation::CancelClosing(FORGETTABLE.into())).await;
+    keep_until(members, 0, "a", "discarded").await;
     assert_eq!(held(), (false, 0));
 }
 
@@ -549,16 +535,8 @@ async fn a_job_has_a_large_prefix_examined_and_consents_for_no_writer() {
         writers: [Who::Everybody].into(),
         ..Rules::default()
     };
-    assert_eq!(
-        submit(members, 0, Operation::CreateSpace("big/".into(), rules)).await,
-        0
-    );
-    let write = async |number, transaction| {
-        assert_eq!(
-            submit(members, number, Operation::Transact(transaction)).await,
-            0
-        );
-    };
+    execute(members, 0, Operation::CreateSpace("big/".into(), rules)).await;
+    let write = |number, transaction| execute(members, number, Operation::Transact(transaction));
     for number in 0..40 {
         write(
             0,
@@ -572,7 +550,7 @@ async fn a_job_has_a_large_prefix_examined_and_consents_for_no_writer() {
     write(0, Transaction::default().delete("big/z")).await;
 
     let examine = async |prefix: &'static str| {
-        assert_eq!(submit(members, 0, Operation::Close(prefix.into())).await, 0);
+        execute(members, 0, Operation::Close(prefix.into())).await;
         until_async("an examined prefix", async || {
             assert_eq!(keep(members, 0, "a").await.problems, []);
             let state = State::read(&members.connect(), &members.dir(0)).await;
@@ -585,23 +563,15 @@ async fn a_job_has_a_large_prefix_examined_and_consents_for_no_writer() {
     let request = examine("big/").await.unwrap();
     assert_eq!(request.awaited, ["member-0", "member-1"]);
     assert_eq!(keep(members, 1, "b").await, Run::default());
-    assert_eq!(
-        submit(members, 1, Operation::CancelClosing("big/".into())).await,
-        0
-    );
+    execute(members, 1, Operation::CancelClosing("big/".into())).await;
 
     assert_eq!(examine("big/a/").await, None);
-    until_async("a copy", async || {
-        (keep(members, 1, "b").await == run_of(&["confirmed"], &[])).then_some(())
-    })
-    .await;
+    keep_until(members, 1, "b", "confirmed").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn records_that_are_dropped_while_a_job_examines_them_are_no_problem() {
-    let members = &TestLedger::start(APPLICATION, 1).await;
-    let owner = Owner::with_spaces(members, Mode::default()).await;
-    owner.entries.write("plain/1", "paid").await.unwrap();
+    let (members, _) = &start(1, &["plain/1"], "paid").await;
     freeze(members, PLAIN.as_bytes()).await;
 
     let ledger = members.connect();
@@ -610,13 +580,7 @@ async fn records_that_are_dropped_while_a_job_examines_them_are_no_problem() {
     agree(members, 0, PLAIN.as_bytes()).await;
     assert_eq!(keep(members, 0, "a").await, run_of(&["confirmed"], &[]));
 
-    let connect = Members {
-        own: ledger.clone(),
-        all: ledger.clone(),
-    };
-    let url = members.path("a").display().to_string();
-    let keeper = Keeper::new(&members.dir(0), &url, false, connect);
-    let mut keeper = keeper.unwrap().unwrap();
+    let mut keeper = keeper(members, &ledger, 0, "a");
     Box::pin(keeper.answer_closings(&ledger, &earlier, "member-0")).await;
     assert!(keeper.problems().is_empty());
 }

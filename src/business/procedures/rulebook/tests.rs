@@ -7,10 +7,12 @@ use consortium_records::{
 
 use super::approval::{State, Step, next_step};
 use super::*;
-use crate::ledger::Clients;
+use crate::ledger::Ledger;
 use crate::procedure::{History, Next};
 use crate::testing::spaces::{Company, assert_works, who};
-use crate::testing::{APPLICATION, TestLedger, assert_decides, interrupted, key};
+use crate::testing::{
+    APPLICATION, TestLedger, assert_decides, client_of, execute, interrupted, key,
+};
 
 #[test]
 fn an_approval_proposes_announces_approves_and_grants_in_that_order() {
@@ -320,6 +322,11 @@ fn a_plan_says_whose_approval_a_quorum_can_replace() {
     }
 }
 
+async fn quick_plan(ledger: &Ledger, text: &str) -> Result<Plan, Error> {
+    let records = Records::open(ledger).await.unwrap();
+    Plan::of_text(&records, text, None, Depth::Quick).await
+}
+
 async fn adopt_with_interruptions(company: &Company, text: &str) -> Vec<Step> {
     let records = Records::open(&company.ledger).await.unwrap();
     let plan = Plan::of_text(&records, text, None, Depth::All)
@@ -375,13 +382,11 @@ async fn interrupted_approvals_create_a_confidential_space_and_give_a_new_reader
 async fn a_rule_cannot_name_a_signer_whose_name_any_member_could_take() {
     let company = Company::start().await;
     let member = company.member().await.name;
-    let records = Records::open(&company.ledger).await.unwrap();
-
     for (signer, is_refused) in [("port", true), ("port/desk", true), (&*member, false)] {
         let text = format!(
             "edition = 2\n[spaces.a]\nowner = '{member}'\nrules.signs = 'signed(\"{signer}\")'\n"
         );
-        let plan = Plan::of_text(&records, &text, None, Depth::Quick).await;
+        let plan = quick_plan(&company.ledger, &text).await;
         assert_eq!(plan.unwrap().obstacle().is_some(), is_refused, "{signer}");
     }
 }
@@ -399,15 +404,8 @@ async fn a_proposal_whose_spaces_differ_from_its_text_is_refused_and_not_joined(
     let basis = RulebookProposal::basis_of(0, []);
     let mut forged = RulebookProposal::new(basis, honest.clone(), spaces);
     forged.declarations = Rulebook::parse(&honest).unwrap().declarations();
-    let forged = Operation::ProposeRulebook(Box::new(forged))
-        .to_bytes()
-        .unwrap();
-    let identity = company.identity.clone();
-    company
-        .ledger
-        .records_submit(identity, forged.into())
-        .await
-        .unwrap();
+    let forged = Operation::ProposeRulebook(Box::new(forged));
+    execute(&company.members, 0, forged).await;
 
     let records = Records::open(&company.ledger).await.unwrap();
     let proposed = records.proposals().await.unwrap().pop().unwrap();
@@ -444,7 +442,7 @@ async fn an_export_takes_a_ledger_with_a_rulebook_of_edition_1_to_edition_2() {
     assert!(matches!(&exported.obstacles[..], [only] if only.contains("notes has no fields")));
 
     let text = format!("{}fields.text = 'text'\n", exported.text);
-    let plan = async |text: &str| Plan::of_text(&open().await, text, None, Depth::Quick).await;
+    let plan = async |text: &str| quick_plan(&ledger, text).await;
     assert!(matches!(plan(&text).await, Err(Error::NeedsUpgrade(_))));
 
     members.upgrade().await;
@@ -505,17 +503,12 @@ async fn a_plan_refuses_a_total_that_would_be_wrong_about_existing_records() {
         # more"
     );
     adopt_with_interruptions(&company, &text).await;
+    let entries = client_of(&company.members, 0).await.entries();
     for (key, value) in [
         ("orders/A", r#"{"note":""}"#),
         ("bills/1", r#"{"order":"A","net":9.25,"status":"due"}"#),
     ] {
-        let put = consortium_application::kv::Operation::Put {
-            key: key.as_bytes(),
-            value: value.as_bytes(),
-        };
-        let put = put.to_bytes().unwrap().into();
-        let identity = company.identity.clone();
-        company.ledger.records_submit(identity, put).await.unwrap();
+        entries.write(key, value).await.unwrap();
     }
 
     let running = "fields.before = { type = 'decimal', computed = 'order.owed' }";
@@ -527,9 +520,7 @@ async fn a_plan_refuses_a_total_that_would_be_wrong_about_existing_records() {
         ("'paid'", "'settled'", None),
         ("# more", running, Some("field before")),
     ] {
-        let records = Records::open(&company.ledger).await.unwrap();
-        let changed = text.replace(old, new);
-        let plan = Plan::of_text(&records, &changed, None, Depth::Quick).await;
+        let plan = quick_plan(&company.ledger, &text.replace(old, new)).await;
         match (plan.unwrap().obstacle(), named) {
             (Some(obstacle), Some(named)) => assert!(obstacle.contains(named), "{obstacle}"),
             (obstacle, named) => assert_eq!(obstacle, named, "{new}"),

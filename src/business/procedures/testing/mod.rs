@@ -8,7 +8,7 @@ pub(crate) mod spaces;
 use consortium_business_member as _;
 pub(crate) use consortium_procedures::testing::*;
 
-pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES};
+pub(crate) use self::owner::{FORGETTABLE, Owner, PLAIN, SPACES, client_of, execute};
 pub(crate) use self::signers::Local;
 
 /// The application of the test ledgers.

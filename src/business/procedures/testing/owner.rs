@@ -18,6 +18,20 @@ const BOTH: &str = "_private/member-0/claims/";
 /// The prefixes of the spaces. The last one also hides its names.
 pub(crate) const SPACES: [&str; 4] = [PLAIN, FORGETTABLE, CONFIDENTIAL, BOTH];
 
+pub(crate) async fn client_of(members: &TestLedger, number: usize) -> Client {
+    let secret = keys::identity(&members.dir(number)).unwrap();
+    members.connect().records_client(secret).await.unwrap()
+}
+
+/// Submits `operation` as the member `number`, and asserts that it succeeds.
+pub(crate) async fn execute(members: &TestLedger, number: usize, operation: Operation) {
+    let secret = keys::identity(&members.dir(number)).unwrap();
+    let ledger = members.connect();
+    let submitted = ledger.records_submit(secret, operation.to_bytes().unwrap().into());
+    let result = submitted.await.unwrap().result.unwrap();
+    assert_eq!(result.code, 0, "{operation:?}: {result:?}");
+}
+
 /// The client of the first member, with its own keystore.
 pub(crate) struct Owner {
     pub(crate) client: Client,
@@ -28,8 +42,7 @@ pub(crate) struct Owner {
 impl Owner {
     /// Creates all [`SPACES`], whose entries change as `mode` allows.
     pub(crate) async fn with_spaces(members: &TestLedger, mode: Mode) -> Self {
-        let secret = keys::identity(&members.dir(0)).unwrap();
-        let client = members.connect().records_client(secret).await.unwrap();
+        let client = client_of(members, 0).await;
         let keystore = Keystore::at(members.path("home"));
         let keyring = Keyring::new(&client, Some(keystore.clone()));
 

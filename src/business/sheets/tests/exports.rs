@@ -1,21 +1,24 @@
 //! Reads the command line's exports back.
 
-use std::io::Cursor;
+use super::{assert_fails, open, options, read};
+use crate::{Fields, HEADINGS, Locale, Writer, is_same_value};
 
-use super::{assert_fails, options, read};
-use crate::{Fields, HEADINGS, Locale, Preview, Reader, Writer, is_same_value};
-
-fn export(values: &[Vec<u8>], locale: Locale) -> String {
+/// Returns the command line's export of `values`. `key_of` gets the index of each.
+pub(super) fn export(
+    values: &[impl AsRef<[u8]>],
+    locale: Locale,
+    key_of: fn(usize) -> String,
+) -> String {
     let (mut fields, mut writer) = (Fields::default(), Writer::new(locale, |_| false));
-    values.iter().for_each(|it| fields.learn(it));
+    values.iter().for_each(|it| fields.learn(it.as_ref()));
     HEADINGS.iter().for_each(|it| writer.cell(it.as_bytes()));
     fields.write_headings(&mut writer);
     writer.end_row();
-    for value in values {
-        for cell in ["-1", "1", "1", "", "", "", "present"] {
+    for (index, value) in values.iter().enumerate() {
+        for cell in [&key_of(index), "1", "1", "", "", "", "present"] {
             writer.cell(cell.as_bytes());
         }
-        fields.write(value, &mut writer);
+        fields.write(value.as_ref(), &mut writer);
         writer.end_row();
     }
     writer.take()
@@ -23,13 +26,13 @@ fn export(values: &[Vec<u8>], locale: Locale) -> String {
 
 #[test]
 fn an_export_has_numbers_in_the_form_of_its_locale() {
-    let values = [br#"{"sum": -1250.50, "zip": "12345", "note": "=1+1"}"#.to_vec()];
+    let values = [r#"{"sum": -1250.50, "zip": "12345", "note": "=1+1"}"#];
     for (tag, want) in [
         ("en-US", r#""","'=1+1","-1250.50","'12345""#),
         ("de-DE", r#""";"'=1+1";"-1250,50";"'12345""#),
         ("de-CH", r#""";"'=1+1";"-1250.50";"'12345""#),
     ] {
-        let file = export(&values, tag.parse().expect(tag));
+        let file = export(&values, tag.parse().expect(tag), |_| "-1".into());
         assert!(file.trim_end().ends_with(want), "{file}");
     }
 }
@@ -57,10 +60,8 @@ fn importing_an_export_gives_the_same_values() {
     values.push(format!("{{{}}}", wide.join(",")).into_bytes());
     for (tag, words) in [("en", ""), ("fr", ""), ("de-CH", "locale=de-CH")] {
         let options = options(&format!("{words} key=key"));
-        let file = export(&values, tag.parse().expect(tag));
-        let reader = Preview::of(Cursor::new(file), options)
-            .and_then(Reader::new)
-            .expect("an export");
+        let file = export(&values, tag.parse().expect(tag), |_| "-1".into());
+        let reader = open(file, options).expect("an export");
         let entries = Vec::from_iter(reader.map(|it| it.expect("a valid row")));
         assert_eq!(entries.len(), values.len());
         for (entry, value) in entries.iter().zip(&values) {

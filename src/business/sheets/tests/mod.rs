@@ -88,6 +88,10 @@ fn options(words: &str) -> Options {
     options
 }
 
+fn open<F: AsRef<[u8]>>(file: F, options: Options) -> Result<Reader<Cursor<F>>, crate::Error> {
+    Preview::of(Cursor::new(file), options).and_then(Reader::new)
+}
+
 /// Returns a line for each entry or error.
 pub(crate) fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
     read_with(file, options(words))
@@ -96,7 +100,7 @@ pub(crate) fn read(file: impl AsRef<[u8]>, words: &str) -> Vec<String> {
 fn read_with(file: impl AsRef<[u8]>, options: Options) -> Vec<String> {
     let error = |error: crate::Error| format!("{error} -> {}", error.problem.advice(true));
     let text = |it: Entry| String::from_utf8([it.key, it.value].join(&b' ')).expect("text");
-    match Preview::of(Cursor::new(file.as_ref()), options).and_then(Reader::new) {
+    match open(file, options) {
         Ok(reader) => reader.map(|it| it.map_or_else(error, text)).collect(),
         Err(failed) => vec![error(failed)],
     }
@@ -117,9 +121,7 @@ fn read_by(file: &str, layout: &str, words: &str) -> Vec<String> {
 
 /// Returns the notes about a file and its skipped rows, one on each line.
 pub(crate) fn notes(file: impl AsRef<[u8]>, words: &str) -> String {
-    let mut reader = Preview::of(Cursor::new(file.as_ref()), options(words))
-        .and_then(Reader::new)
-        .unwrap();
+    let mut reader = open(file, options(words)).unwrap();
     reader.by_ref().for_each(drop);
     [reader.notes(), &reader.skipped().notes]
         .concat()
@@ -239,9 +241,7 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
 fn every_row_is_read_refused_or_skipped() {
     let file = "Claims\n\nid,amount\nA-1,5\nA-1,x\nid,amount\nA-2,x\nA-3,7\nSum,12";
     let words = "in=claims/ skip=5 totals=skip";
-    let mut reader = Preview::of(Cursor::new(file), options(words))
-        .and_then(Reader::new)
-        .unwrap();
+    let mut reader = open(file, options(words)).unwrap();
     let outcomes = Vec::from_iter(
         reader
             .by_ref()

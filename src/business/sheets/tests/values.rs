@@ -2,6 +2,7 @@
 
 use std::io::{Cursor, Write};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use calamine::{Data, Reader as _, Xlsx};
 use consortium_rulebook::{Field, Rulebook, Space};
@@ -11,16 +12,16 @@ use rand::{RngExt, SeedableRng};
 use rust_xlsxwriter::{Format, Workbook};
 use serde_json::json;
 
-use super::{assert_fails, read_with};
+use super::exports::export;
+use super::{assert_fails, open, read_with};
 use crate::date::Order;
 use crate::declared::column_kind;
 use crate::json::object;
-use crate::{
-    Entry, Fields, HEADINGS, ListColumn, ListWriter, Locale, Notation, Options, Preview, Reader,
-    Writer, Zone, is_same_value,
-};
+use crate::{Entry, ListColumn, ListWriter, Locale, Notation, Options, Zone, is_same_value};
 
-const RULEBOOK: &str = r#"
+static RULEBOOK: LazyLock<Rulebook> = LazyLock::new(|| Rulebook::parse(RULEBOOK_TEXT).unwrap());
+
+const RULEBOOK_TEXT: &str = r#"
 edition = 2
 members = ["alice", "bob"]
 labels = { alice = "North Wholesale", bob = "Łódź Works" }
@@ -64,8 +65,8 @@ fn locales() -> Vec<Locale> {
     languages.chain(regional).collect()
 }
 
-fn field<'a>(rulebook: &'a Rulebook, name: &str) -> &'a Field {
-    rulebook.spaces()[0].field(name).expect(name)
+fn field(name: &str) -> &'static Field {
+    RULEBOOK.spaces()[0].field(name).expect(name)
 }
 
 /// Checks that `shown` is read as `stored`, and that a search for it finds that value.
@@ -103,9 +104,8 @@ fn a_locale_has_the_conventions_of_unicode_or_is_refused() {
 
 #[test]
 fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let zone: Zone = "Europe/London".parse().unwrap();
-    let notation = |tag: &str| Notation::new(tag.parse().ok(), zone.clone(), Some(&rulebook));
+    let notation = |tag: &str| Notation::new(tag.parse().ok(), zone.clone(), Some(&RULEBOOK));
     for (tag, name, stored, shown) in [
         ("de", "net", "-12345e-1", "-1.234,50 USD"),
         ("en-IN", "area", "1234567", "12,34,567 m²"),
@@ -115,7 +115,7 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
         ("en-GB", "sent", "2027-05-31T23:30:59Z", "1 Jun 2027, 00:30"),
         ("", "sent", "2027-05-31T23:30:59Z", "2027-06-01 00:30"),
     ] {
-        assert_eq!(notation(tag).show(field(&rulebook, name), stored), shown);
+        assert_eq!(notation(tag).show(field(name), stored), shown);
     }
 
     for (tag, name, cell, stored) in [
@@ -141,7 +141,7 @@ fn a_value_is_shown_with_its_label_and_unit_and_other_spellings_are_read() {
         ("", "sent", "2027-03-28 01:30", None),
         ("", "sent", "2027-10-31 01:30", None),
     ] {
-        let field = field(&rulebook, name);
+        let field = field(name);
         let read = notation(tag).read_cell("", column_kind(&field.kind), Some(field), cell, false);
         let read = read.as_deref().ok().map(|json| json.trim_matches('"'));
         assert_eq!(read, stored, "{tag}: {cell}");
@@ -168,7 +168,6 @@ fn a_search_ignores_case_accents_and_the_form_of_punctuation() {
 
 #[test]
 fn whatever_is_shown_is_read_and_found_in_every_locale() {
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let mut values = Vec::from(
         [
             ("net", "-1234567.50"),
@@ -190,9 +189,9 @@ fn whatever_is_shown_is_read_and_found_in_every_locale() {
 
     let zone: Zone = "Asia/Kolkata".parse().unwrap();
     for locale in locales() {
-        let notation = Notation::new(Some(locale), zone.clone(), Some(&rulebook));
+        let notation = Notation::new(Some(locale), zone.clone(), Some(&RULEBOOK));
         for (name, stored) in &values {
-            let field = field(&rulebook, name);
+            let field = field(name);
             assert_means(
                 &notation,
                 field,
@@ -241,7 +240,6 @@ fn the_page_shows_and_reads_what_the_desk_does() {
     written.unwrap();
     assert_eq!(output.lines().count(), locales.len());
 
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
     let time = "2027-09-07T00:05:00+01:00";
     let values = [
         ("net", "-1234567.50"),
@@ -259,7 +257,7 @@ fn the_page_shows_and_reads_what_the_desk_does() {
 
         let notation = Notation::new(Some(locale), "Europe/London".parse::<Zone>().ok(), None);
         for (index, (name, stored)) in values.into_iter().enumerate() {
-            let field = field(&rulebook, name);
+            let field = field(name);
             assert_means(&notation, field, &shown[index], stored, locale);
             if [2, 3, 5].contains(&index) {
                 assert_eq!(shown[index], notation.show(field, stored), "{locale}");
@@ -336,13 +334,13 @@ fn with(record: &str, name: &str, json: Option<&str>) -> String {
     serde_json::to_string(&fields).unwrap()
 }
 
-fn workbook_of(rulebook: &Rulebook, fields: &[&Field], zone: &Zone, records: &[String]) -> Vec<u8> {
+fn workbook_of(fields: &[&Field], zone: &Zone, records: &[impl AsRef<str>]) -> Vec<u8> {
     let mut columns = Vec::from_iter(fields.iter().copied().map(ListColumn::Field));
     columns.push(ListColumn::Changed);
     let mut writer =
-        ListWriter::new(Some(rulebook), &rulebook.spaces()[0], &columns, zone).unwrap();
+        ListWriter::new(Some(&RULEBOOK), &RULEBOOK.spaces()[0], &columns, zone).unwrap();
     for (id, record) in records.iter().enumerate() {
-        let values = object(record).unwrap();
+        let values = object(record.as_ref()).unwrap();
         let cell_in = |column: ListColumn<'_>| {
             let ListColumn::Field(field) = column else {
                 return Ok(r#""2027-01-01T10:00:00.000001Z""#.into());
@@ -379,25 +377,7 @@ fn typed_into(file: &[u8], place: (usize, usize), text: &str) -> Vec<u8> {
 
 /// Returns the command line's export, with `text` typed into the column `name` of one row.
 fn csv_of(locale: Locale, records: &[String], typed: Option<(usize, &str, &str)>) -> Vec<u8> {
-    let mut fields = Fields::default();
-    let mut writer = Writer::new(locale, |_| false);
-    for record in records {
-        fields.learn(record.as_bytes());
-    }
-    for heading in HEADINGS {
-        writer.cell(heading.as_bytes());
-    }
-    fields.write_headings(&mut writer);
-    writer.end_row();
-    for (id, record) in records.iter().enumerate() {
-        for cell in [&format!("bills/{id:03}"), "1", "1", "", "", "", "present"] {
-            writer.cell(cell.as_bytes());
-        }
-        fields.write(record.as_bytes(), &mut writer);
-        writer.end_row();
-    }
-
-    let file = writer.take().into_bytes();
+    let file = export(records, locale, |id| format!("bills/{id:03}")).into_bytes();
     let Some((edited, name, text)) = typed else {
         return file;
     };
@@ -421,39 +401,45 @@ fn csv_of(locale: Locale, records: &[String], typed: Option<(usize, &str, &str)>
     writer.into_inner().unwrap()
 }
 
-fn imported(
-    file: &[u8],
-    rulebook: &Rulebook,
-    locale: Locale,
-    zone: &Zone,
-) -> Vec<Result<Entry, String>> {
+fn options(locale: Locale, zone: &Zone) -> Options {
     let mut options = Options {
         prefix: "bills/".into(),
         key_column: "key".into(),
         is_key_column_default: true,
-        rulebook: Some(rulebook.clone()),
+        rulebook: Some(RULEBOOK.clone()),
         utc_offset: Some(zone.clone()),
         ..Options::default()
     };
     options.layout.set_locale(locale);
-    let reader = Preview::of(Cursor::new(file), options)
-        .and_then(Reader::new)
-        .unwrap();
+    options
+}
+
+fn plain_options() -> Options {
+    options(Locale::COMMAS, &Zone::default())
+}
+
+/// Returns a workbook with one record, in UTC.
+fn workbook_with(names: &[&str], record: &str) -> Vec<u8> {
+    let fields = Vec::from_iter(names.iter().map(|name| field(name)));
+    workbook_of(&fields, &Zone::default(), &[record])
+}
+
+fn imported(file: &[u8], options: Options) -> Vec<Result<Entry, String>> {
+    let reader = open(file, options).unwrap();
     Vec::from_iter(reader.map(|entry| entry.map_err(|error| error.to_string())))
 }
 
 #[test]
 fn an_export_changes_only_what_was_edited() {
     const RECORDS: usize = 12;
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-    let space = &rulebook.spaces()[0];
+    let space = &RULEBOOK.spaces()[0];
     let locales = locales();
 
     for seed in 0..60 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let locale = *locales.choose(rng).unwrap();
         let zone: Zone = ZONES.choose(rng).unwrap().parse().unwrap();
-        let notation = Notation::new(Some(locale), zone.clone(), Some(&rulebook));
+        let notation = Notation::new(Some(locale), zone.clone(), Some(&RULEBOOK));
         let records = Vec::from_iter((0..RECORDS).map(|id| random_record(space, id, rng)));
 
         // A person types a new value as their list would show it, or clears the cell.
@@ -474,7 +460,7 @@ fn an_export_changes_only_what_was_edited() {
             ("net", None),
         ];
         let (name, json) = edits[seed as usize % edits.len()];
-        let field = field(&rulebook, name);
+        let field = field(name);
         let text = json.map(|json| notation.show(field, json.trim_matches('"')));
         let text = text.unwrap_or_default();
         let row = rng.random_range(0..RECORDS);
@@ -488,14 +474,14 @@ fn an_export_changes_only_what_was_edited() {
                 .iter()
                 .filter(|other| *other != field && rng.random_bool(0.8)),
         );
-        let workbook = workbook_of(&rulebook, &shown, &zone, &records);
+        let workbook = workbook_of(&shown, &zone, &records);
         for (file, expected) in [
             (csv_of(locale, &records, None), &records),
             (csv_of(locale, &records, Some((row, name, &text))), &edited),
             (typed_into(&workbook, (row + 1, 1), &text), &edited),
             (workbook, &records),
         ] {
-            let entries = imported(&file, &rulebook, locale, &zone);
+            let entries = imported(&file, options(locale, &zone));
             assert_eq!(entries.len(), RECORDS, "seed {seed}");
             for (id, entry) in entries.into_iter().enumerate() {
                 let entry = entry.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -525,15 +511,12 @@ fn an_export_changes_only_what_was_edited() {
 
 #[test]
 fn an_old_workbook_undoes_no_change_and_loses_no_long_text() {
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-    let zone = Zone::default();
     let long = "Ж".repeat(40_000);
     let old = format!(r#"{{"count":1,"id":"000","items":[],"net":500,"remark":"{long}"}}"#);
-    let fields = ["id", "count", "net", "remark", "items"].map(|name| field(&rulebook, name));
-    let file = workbook_of(&rulebook, &fields, &zone, std::slice::from_ref(&old));
+    let file = workbook_with(&["id", "count", "net", "remark", "items"], &old);
     let typed = |column, text: &str| {
         let file = typed_into(&file, (1, column), text);
-        imported(&file, &rulebook, Locale::COMMAS, &zone).remove(0)
+        imported(&file, plain_options()).remove(0)
     };
 
     let newer = with(&old, "net", Some("650"));
@@ -561,45 +544,26 @@ fn an_old_workbook_undoes_no_change_and_loses_no_long_text() {
 
 #[test]
 fn a_copied_row_becomes_a_record_only_with_all_its_columns() {
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-    let zone = Zone::default();
-    let fields = ["id", "count"].map(|name| field(&rulebook, name));
-    let file = workbook_of(
-        &rulebook,
-        &fields,
-        &zone,
-        &[r#"{"count":1,"id":"000"}"#.into()],
-    );
+    let file = workbook_with(&["id", "count"], r#"{"count":1,"id":"000"}"#);
     let file = typed_into(&file, (1, 1), "001");
 
-    let entry = imported(&file, &rulebook, Locale::COMMAS, &zone)
-        .remove(0)
-        .unwrap();
+    let entry = imported(&file, plain_options()).remove(0).unwrap();
     assert_eq!(entry.key, b"bills/001");
     assert_eq!(entry.value, br#"{"count":1,"id":"001"}"#);
     assert_eq!(entry.exported_version, Some(0));
 
-    let other = Rulebook::parse(&RULEBOOK.replace("count =", "pieces =")).unwrap();
-    assert!(imported(&file, &other, Locale::COMMAS, &zone)[0].is_err());
+    let mut options = plain_options();
+    let other = RULEBOOK_TEXT.replace("count =", "pieces =");
+    options.rulebook = Some(Rulebook::parse(&other).unwrap());
+    assert!(imported(&file, options)[0].is_err());
 }
 
 #[test]
 fn a_column_that_was_added_to_a_workbook_is_refused_unless_it_is_omitted() {
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-    let records = [r#"{"id":"000"}"#.into()];
-    let file = workbook_of(
-        &rulebook,
-        &[field(&rulebook, "id")],
-        &Zone::default(),
-        &records,
-    );
+    let file = workbook_with(&["id"], r#"{"id":"000"}"#);
     let file = typed_into(&typed_into(&file, (0, 2), "Notes"), (1, 2), "Call them");
 
-    let mut options = Options {
-        prefix: "bills/".into(),
-        rulebook: Some(rulebook),
-        ..Options::default()
-    };
+    let mut options = plain_options();
     assert_fails(
         &read_with(&file, options.clone()),
         "line 2*--omit \"Notes\"",
@@ -610,25 +574,19 @@ fn a_column_that_was_added_to_a_workbook_is_refused_unless_it_is_omitted() {
 
 #[test]
 fn a_workbook_without_its_stamps_or_with_an_edited_key_is_refused() {
-    let rulebook = Rulebook::parse(RULEBOOK).unwrap();
-    let zone = Zone::default();
-    let records = [r#"{"id":"000"}"#.into()];
-    let file = workbook_of(&rulebook, &[field(&rulebook, "id")], &zone, &records);
+    let file = workbook_with(&["id"], r#"{"id":"000"}"#);
 
     let other_key = typed_into(&file, (1, 0), "OTHER");
-    assert!(imported(&other_key, &rulebook, Locale::COMMAS, &zone)[0].is_err());
+    assert!(imported(&other_key, plain_options())[0].is_err());
 
     let options = Options {
         prefix: "bills/".into(),
-        rulebook: Some(rulebook),
+        rulebook: Some(RULEBOOK.clone()),
         omitted: vec!["key".into()],
         ..Options::default()
     };
     let unstamped = typed_into(&file, (0, 3), "");
-    let error = Preview::of(Cursor::new(unstamped), options)
-        .and_then(Reader::new)
-        .err()
-        .unwrap();
+    let error = open(unstamped, options).err().unwrap();
     assert!(
         matches!(*error.problem, crate::Problem::Unstamped),
         "{error}"

@@ -69,6 +69,11 @@ fn one_sheet(content: &str) -> Vec<u8> {
     xlsx("", &[("name='Data'", content)], &[])
 }
 
+/// Returns a workbook with one sheet, and with `text` as its part `name`.
+fn with_part(cells: &[&str], name: &str, text: &str) -> Vec<u8> {
+    xlsx("", &[("name='a'", &rows(cells))], &[(name, text)])
+}
+
 /// Returns a workbook with one sheet. `row` and `cell` are short for the elements of a table.
 fn ods(rows: &str) -> Vec<u8> {
     let rows = rows
@@ -89,13 +94,30 @@ fn text(text: &str) -> String {
     format!("<cell office:value-type='string'><text:p>{text}</text:p></cell>")
 }
 
+fn number(value: &str, shown: &str) -> String {
+    format!("<cell office:value='{value}'><text:p>{shown}</text:p></cell>")
+}
+
+/// Returns a workbook with the columns `id` and `x`, and a row for each id and cell.
+fn ods_of(cells: &[(&str, &str)]) -> Vec<u8> {
+    let mut rows = format!("<row>{}{}</row>", text("id"), text("x"));
+    for (id, cell) in cells {
+        rows += &format!("<row>{}{cell}</row>", text(id));
+    }
+    ods(&rows)
+}
+
+/// Returns the entries of a file whose only row has the id `k`, and `json` in the column `x`.
+fn entry(json: &str) -> [String; 1] {
+    [format!(r#"c/k {{"id":"k","x":{json}}}"#)]
+}
+
 #[test]
 fn a_cell_of_a_workbook_keeps_its_type_whatever_the_locale() {
     let entries = |properties: &str, cell: &str, words: &str| {
         let content = rows(&["Title", "", "ID|X", &format!("k|{cell}")]);
         read(xlsx(properties, &[("name='Data'", &content)], &[]), words)
     };
-    let entry = |json: &str| [format!(r#"c/k {{"id":"k","x":{json}}}"#)];
 
     for (cell, words, want) in [
         ("<v>1.234</v>", "locale=de", "1.234"),
@@ -213,8 +235,7 @@ fn an_open_document_sheet_has_repeated_merged_and_padded_cells() {
 
 #[test]
 fn a_number_of_an_open_document_sheet_can_be_shown_as_something_else() {
-    let header = ["id", "x"].map(text).concat();
-    for (number, shown, want) in [
+    for (value, shown, want) in [
         ("1", "WAHR", r#""true""#),
         ("123", "R-123", r#""R-123""#),
         ("123", "CHF 123", "123"),
@@ -222,16 +243,9 @@ fn a_number_of_an_open_document_sheet_can_be_shown_as_something_else() {
         ("1234", "1 234", "1234"),
         ("0.05", "005", "0.05"),
     ] {
-        let cell = format!("<cell office:value='{number}'><text:p>{shown}</text:p></cell>");
-        let file = ods(&format!(
-            "<row>{header}</row><row>{}{cell}</row>",
-            text("k")
-        ));
+        let file = ods_of(&[("k", &number(value, shown))]);
         let words = if want.starts_with('"') { "x:text" } else { "" };
-        assert_eq!(
-            read(file, words),
-            [format!(r#"c/k {{"id":"k","x":{want}}}"#)]
-        );
+        assert_eq!(read(file, words), entry(want));
     }
 }
 
@@ -239,7 +253,6 @@ fn a_number_of_an_open_document_sheet_can_be_shown_as_something_else() {
 fn a_small_file_that_expands_to_huge_rows_is_refused() {
     let long = "a".repeat(30_000);
     let strings = format!("<sst><si><t>{long}</t></si></sst>");
-    let shared = rows(&["t='s'><v>0</v>"; 200]);
     let repeated = |rows: u32, columns: u32, cell: &str| {
         let cell = cell.replace(
             "<cell",
@@ -251,11 +264,7 @@ fn a_small_file_that_expands_to_huge_rows_is_refused() {
     };
 
     for file in [
-        xlsx(
-            "",
-            &[("name='a'", &shared)],
-            &[("xl/sharedStrings.xml", &strings)],
-        ),
+        with_part(&["t='s'><v>0</v>"; 200], "xl/sharedStrings.xml", &strings),
         repeated(1_000_000, 90, &text("a")),
         repeated(100, 10, &text(&long)),
         repeated(100, 10, &text("<text:s text:c='30000'/>")),
@@ -268,10 +277,9 @@ fn a_small_file_that_expands_to_huge_rows_is_refused() {
 
 #[test]
 fn a_damaged_workbook_is_an_error_and_never_a_panic() {
-    let number = "<cell office:value='7'><text:p>07</text:p></cell>";
     for file in [
         one_sheet(&rows(&["id", "<v>7</v>"])),
-        ods(&format!("<row>{}</row><row>{number}</row>", text("id"))),
+        ods_of(&[("k", &number("7", "07"))]),
     ] {
         let whole = read(&file, "");
         assert!(whole[0].starts_with("c/"), "{whole:?}");
@@ -291,24 +299,20 @@ fn with_formats(formats: [&str; 2], cells: &[&str]) -> Vec<u8> {
     let styles = STYLES
         .replace("00000", &first)
         .replace(r"&quot;R&quot;\-000", &second);
-    let sheet = rows(cells);
-    xlsx("", &[("name='a'", &sheet)], &[("xl/styles.xml", &styles)])
+    with_part(cells, "xl/styles.xml", &styles)
 }
 
 #[test]
 fn a_column_of_a_workbook_can_have_only_one_currency() {
     let cells = ["id|x", "1|s='3'><v>5</v>", "2|s='4'><v>6</v>"];
-    let amount = |id: &str, code: &str| {
-        let shown = "<text:p>6,00</text:p>";
-        let cell = format!("<cell office:currency='{code}' office:value='6'>{shown}</cell>");
-        format!("<row>{}{cell}</row>", text(id))
+    let amount = |code: &str| {
+        format!("<cell office:currency='{code}' office:value='6'><text:p>6,00</text:p></cell>")
     };
-    let header = format!("<row>{}{}</row>", text("id"), text("x"));
 
     for file in [
         with_formats(["[$€-407]#,##0.00", "[$USD] #,##0.00"], &cells),
         with_formats([r#"_("$"* #,##0.00_)"#, r#"0.00\ "USD";\-0.00"#], &cells),
-        ods(&[header, amount("1", "EUR"), amount("2", "USD")].concat()),
+        ods_of(&[("1", &amount("EUR")), ("2", &amount("USD"))]),
     ] {
         assert_fails(&read(&file, ""), "line 3*USD*another currency");
     }
@@ -347,27 +351,21 @@ fn a_format_must_agree_with_the_declared_unit() {
 fn zeros_that_stand_in_for_the_results_of_a_column_are_refused() {
     let excel = |flag: u8, last: &str| {
         let last = format!("2|{last}|<f>A1</f><v>5</v>");
-        let sheet = rows(&["id|x|y", "1|<f>A1</f><v>0</v>|<f>A1</f><v>5</v>", &last]);
+        let cells = ["id|x|y", "1|<f>A1</f><v>0</v>|<f>A1</f><v>5</v>", &last];
         let workbook = format!(
             "<workbook><sheets><sheet name='a' r:id='r0'/></sheets>\
              <calcPr fullCalcOnLoad='{flag}'/></workbook>"
         );
-        let parts = [("xl/workbook.xml", workbook.as_str())];
-        xlsx("", &[("name='a'", &sheet)], &parts)
+        with_part(&cells, "xl/workbook.xml", &workbook)
     };
-    let open_document = {
-        let header = ["id", "x"].map(text).concat();
-        let cell = "<cell table:formula='of:=1+2' office:value='0'><text:p>0</text:p></cell>";
-        let content = format!("<row>{header}</row><row>{}{cell}</row>", text("1"));
-        ods(&content)
-    };
+    let formula = "<cell table:formula='of:=1+2' office:value='0'><text:p>0</text:p></cell>";
     let [zero, five] = ["<f>A1</f><v>0</v>", "<f>A1</f><v>5</v>"];
 
     for file in [
         excel(0, zero),
         excel(1, five),
         excel(1, zero),
-        open_document,
+        ods_of(&[("1", formula)]),
     ] {
         assert_fails(&read(&file, "")[..1], "0 in place of*cell B2*x=number");
         assert!(read(&file, "x:number")[0].starts_with(r#"c/1 {"id":"1","x":0"#));
@@ -377,9 +375,8 @@ fn zeros_that_stand_in_for_the_results_of_a_column_are_refused() {
 
 #[test]
 fn an_id_has_the_shown_text_in_both_kinds_of_workbook() {
-    let header = ["id", "x"].map(text).concat();
     let phone = "[<=9999999]###-####;(###) ###-####";
-    for (format, number, shown) in [
+    for (format, value, shown) in [
         ("(000) 000-0000", "5551234567", "(555) 123-4567"),
         (phone, "5551234567", "(555) 123-4567"),
         (phone, "1234567", "123-4567"),
@@ -399,13 +396,16 @@ fn an_id_has_the_shown_text_in_both_kinds_of_workbook() {
         ("0.00", "1.1", "1.10"),
         (r#"0.0# "kg""#, "2", "2.0 kg"),
     ] {
-        let row = format!("k|s='4'><v>{number}</v>");
-        let cell = format!("<cell office:value='{number}'><text:p>{shown}</text:p></cell>");
-        let content = format!("<row>{header}</row><row>{}{cell}</row>", text("k"));
-
-        for file in [with_formats(["0", format], &["id|x", &row]), ods(&content)] {
-            let want = format!(r#"c/k {{"id":"k","x":"{shown}"}}"#);
-            assert_eq!(read(file, "x:text"), [want], "{format}");
+        let row = format!("k|s='4'><v>{value}</v>");
+        for file in [
+            with_formats(["0", format], &["id|x", &row]),
+            ods_of(&[("k", &number(value, shown))]),
+        ] {
+            assert_eq!(
+                read(file, "x:text"),
+                entry(&format!("\"{shown}\"")),
+                "{format}"
+            );
         }
     }
 }
@@ -439,7 +439,6 @@ fn a_merged_integer_is_an_error_unless_it_is_part_of_the_key() {
 
 #[test]
 fn an_open_document_cell_has_its_own_text_only() {
-    let header = ["id", "x"].map(text).concat();
     let frame = "<draw:frame><draw:text-box><text:p>box</text:p></draw:text-box></draw:frame>";
     let comment = "<office:annotation><text:p>note</text:p></office:annotation>";
     let own = "<text:p>a<text:s/>&amp;</text:p><text:p>&#98;</text:p>";
@@ -453,10 +452,7 @@ fn an_open_document_cell_has_its_own_text_only() {
         ("", [frame, comment], ""),
     ] {
         let cell = format!("<cell {attributes}>{}</cell>", content.concat());
-        let file = ods(&format!(
-            "<row>{header}</row><row>{}{cell}</row>",
-            text("k")
-        ));
+        let file = ods_of(&[("k", &cell)]);
         assert_eq!(read(file, ""), [format!(r#"c/k {{"id":"k"{want}}}"#)]);
     }
 }
@@ -465,7 +461,7 @@ fn an_open_document_cell_has_its_own_text_only() {
 fn numbers_with_different_labels_are_refused() {
     let sides = r#"0.00" Dr";0.00" Cr""#;
     let sizes = r#"[<1000]0" kg";0.0," t""#;
-    for (formats, number, shown) in [
+    for (formats, value, shown) in [
         (["General", r#"General" Cr""#], "7", ["5", "7 Cr"]),
         ([sides, sides], "-7", ["5.00 Dr", "7.00 Cr"]),
         ([sizes, sizes], "7500", ["5 kg", "7,5 t"]),
@@ -473,16 +469,13 @@ fn numbers_with_different_labels_are_refused() {
         (["0.00", r"0.00\-"], "7", ["5.00", "7.00-"]),
         (["▲0", "▼0"], "7", ["▲5", "▼7"]),
     ] {
-        let last = format!("2|s='4'><v>{number}</v>");
-        let header = format!("<row>{}{}</row>", text("id"), text("x"));
-        let row = |id: &str, number: &str, shown: &str| {
-            let cell = format!("<cell office:value='{number}'><text:p>{shown}</text:p></cell>");
-            format!("<row>{}{cell}</row>", text(id))
-        };
-
+        let last = format!("2|s='4'><v>{value}</v>");
         for file in [
             with_formats(formats, &["id|x", "1|s='3'><v>5</v>", &last]),
-            ods(&[header, row("1", "5", shown[0]), row("2", number, shown[1])].concat()),
+            ods_of(&[
+                ("1", &number("5", shown[0])),
+                ("2", &number(value, shown[1])),
+            ]),
         ] {
             let entries = read(&file, "x:number");
             assert!(
@@ -520,12 +513,8 @@ fn a_built_in_format_tells_dates_from_durations() {
         (22, "1.5", "1900-01-01T12:00:00Z"),
     ] {
         let styles = STYLES.replace("\"14\"", &format!("\"{id}\""));
-        let sheet = rows(&["id|x", &format!("k|s='1'><v>{number}</v>")]);
-        let file = xlsx("", &[("name='a'", &sheet)], &[("xl/styles.xml", &styles)]);
-        assert_eq!(
-            read(file, ""),
-            [format!(r#"c/k {{"id":"k","x":"{want}"}}"#)],
-            "{id}"
-        );
+        let row = format!("k|s='1'><v>{number}</v>");
+        let file = with_part(&["id|x", &row], "xl/styles.xml", &styles);
+        assert_eq!(read(file, ""), entry(&format!("\"{want}\"")), "{id}");
     }
 }
