@@ -217,12 +217,8 @@ impl Document {
         }
 
         Ok(Self {
-            name: name.to_owned(),
-            size,
             sha256: finish(hasher),
-            id: None,
-            secret: None,
-            at: None,
+            ..Self::outline(name, size)
         })
     }
 

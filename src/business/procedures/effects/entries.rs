@@ -140,8 +140,7 @@ async fn count_values(scan: &Scan<'_>, key: Bytes, effect: &mut Effect) -> Resul
     };
 
     scan.each_page(history, |page| {
-        let entries = page.answer.entries.iter();
-        for version in entries.filter_map(|entry| entry.version.as_ref()) {
+        for version in page.answer.versions() {
             if version.value.is_some() && !version.is_forgotten {
                 effect.entries.add(Writer::of(version));
                 effect.erased.add(Writer::of(version));

@@ -75,7 +75,7 @@ pub enum Error {
     #[error(transparent)]
     Confidential(#[from] ConfidentialError),
     #[error(transparent)]
-    Rejected(Box<Rejection>),
+    Rejected(#[from] Box<Rejection>),
 }
 
 /// Returns the space of `rulebook` that has exactly this prefix.
