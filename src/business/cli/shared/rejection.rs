@@ -1,4 +1,4 @@
-//! Suggests a next step for a transaction that was recorded but rejected.
+//! Suggests a next step for a transaction that cannot be encoded, or was recorded but rejected.
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted};
@@ -7,11 +7,11 @@ use consortium_business_procedures::rejection::{self, Denial, Rejection};
 use consortium_cli::shared::outcome;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{NextStep, for_partner, next, on_ledger, prefix_word};
-use consortium_cli::shell::terminal;
 use consortium_client::Client;
 use consortium_crypto::PublicKey;
 use consortium_records::{Code, Operation, Space, Update};
 
+use crate::shared::agreements::show::quoted;
 use crate::shared::entry_advice::{REWRITE_ERASED, UNEXPECTED};
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::field_sets::advice_on_text;
@@ -19,6 +19,12 @@ use crate::shared::text::joined;
 
 /// How to choose another signer.
 const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
+
+/// Encodes `operation`. If it is malformed or too large, the advice states its `limits`.
+pub(crate) fn encode_within(operation: &Operation, limits: &'static str) -> Result<Bytes, Failure> {
+    let bytes = operation.to_bytes().map(Bytes::from);
+    bytes.map_err(|why| Failure::usage(ErrorName::InvalidOperation, why, limits))
+}
 
 /// Returns an error if the submitted transaction executed but was rejected.
 pub(crate) async fn judge(
@@ -34,8 +40,7 @@ pub(crate) async fn judge(
 /// Adds the key at which a transaction was rejected to `failure`, if that key is known.
 pub(crate) fn at_key(mut failure: Failure, key: Option<Bytes>) -> Failure {
     if let Some(key) = key {
-        let shown = str::from_utf8(&key).map_or_else(|_| terminal::bytes(&key), terminal::quoted);
-        failure.what += &format!(", at the key {shown}");
+        failure.what += &format!(", at the key {}", quoted(&key));
     }
     failure
 }

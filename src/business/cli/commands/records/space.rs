@@ -36,11 +36,13 @@ use crate::commands::records::{Reading, quota, space_rules};
 use crate::shared::application_ballot::move_application;
 use crate::shared::reads::reader::Reader;
 use crate::shared::reads::source::ReadSource;
-use crate::shared::rejection::rejection;
+use crate::shared::rejection::{encode_within, rejection};
 use crate::shared::rules::warnings::Access;
 use crate::shared::rules::{file, frozen};
 use crate::shared::text::joined;
 use crate::shared::{page_tables, private_fields};
+
+const LIMITS: &str = "a prefix must have 1 to 1024 bytes, and a space can have at most 32 writers";
 
 pub(super) const HELP: &str = "\
 WHO is a member (alice), one of its clients (alice/billing), a public key, or 'everybody'.
@@ -561,17 +563,6 @@ fn warn_of_removal(operation: &Operation, spaces: &[Space]) {
     ));
 }
 
-fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
-    let wrong = |why| {
-        Failure::usage(
-            ErrorName::InvalidOperation,
-            why,
-            "a prefix must have 1 to 1024 bytes, and a space can have at most 32 writers",
-        )
-    };
-    operation.to_bytes().map(Bytes::from).map_err(wrong)
-}
-
 /// Submits an operation on the space (registered key prefix) at `prefix`, and prints the space's
 /// resulting settings. If the operation replaces rules, `rule_file` is where they came from.
 /// With a `vote`, it opens a ballot on the operation instead.
@@ -583,7 +574,7 @@ async fn submit(
     vote: Option<Preview>,
     rule_file: Option<&Path>,
 ) -> Result<(), Failure> {
-    let encoded = bytes_of(operation)?;
+    let encoded = encode_within(operation, LIMITS)?;
     let reader = Reader::find(common, false).await?;
 
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
@@ -625,7 +616,7 @@ async fn execute(
     rule_file: Option<&Path>,
 ) -> Result<Vec<Space>, Failure> {
     let is_claim = matches!(operation, Operation::ClaimSpace(..));
-    let operation = bytes_of(operation)?;
+    let operation = encode_within(operation, LIMITS)?;
     let submitted = client.submit(operation.clone(), Wait::Durable).await?;
 
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {

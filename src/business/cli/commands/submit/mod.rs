@@ -29,9 +29,9 @@ use self::check::LineWriter;
 use crate::shared::attachments::{AttachOptions, finish_attachments};
 use crate::shared::document_report::{explain, printer};
 use crate::shared::explain::Explained;
-use crate::shared::field_sets::SetOptions;
+use crate::shared::field_sets::{SetOptions, UPDATE_LIMITS};
 use crate::shared::quota;
-use crate::shared::rejection::judge;
+use crate::shared::rejection::{encode_within, judge};
 use crate::shared::writer::{Rewrite, Writer};
 
 pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, Failure> {
@@ -113,7 +113,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         if args.dry_run {
             whole = writer.for_trial(whole).await?;
         }
-        operation = Some(set::encode(whole.clone())?);
+        let terms = records::Operation::of_terms(whole.clone());
+        operation = Some(encode_within(&terms, UPDATE_LIMITS)?);
         update = Some(whole);
     }
 

@@ -1,21 +1,12 @@
 //! `submit set`, which sets fields of records.
 
-use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_client::entries::Error;
-use consortium_records::{Operation, Update};
+use consortium_records::Update;
 
 use crate::shared::field_sets::{UPDATE_LIMITS, advice_on_text};
 use crate::shared::writer::Writer;
-
-/// Encodes `update`, as an ordinary transaction if it has no sets.
-pub(super) fn encode(update: Update) -> Result<Bytes, Failure> {
-    let operation = Operation::of_terms(update);
-
-    let bytes = operation.to_bytes().map(Bytes::from);
-    bytes.map_err(|why| Failure::usage(ErrorName::InvalidOperation, why, UPDATE_LIMITS))
-}
 
 /// Submits `update`, and returns its transaction even if that is rejected. Returns `None` if it has
 /// succeeded with the same `id` so long ago that its result has been pruned.

@@ -3,7 +3,6 @@
 
 use clap::Args;
 use consortium_cli::shell::failure::{ErrorName, Failure};
-use consortium_cli::shell::lists;
 use consortium_cli::shell::options::Common;
 use consortium_cli::shell::target::Targets;
 use consortium_postgres::share::Restriction;
@@ -11,11 +10,12 @@ use consortium_records::Who;
 use consortium_tables::is_audience_name;
 
 use crate::shared::confidential::announce_local;
+use crate::shared::parties::party;
 
 #[derive(Debug, Args)]
 pub(super) struct AudienceArgs {
     /// Encrypt the tables so that only these members or named clients can read them.
-    #[arg(long = "for", value_name = "READERS", value_delimiter = ',', value_parser = reader)]
+    #[arg(long = "for", value_name = "READERS", value_delimiter = ',', value_parser = party)]
     pub(super) readers: Vec<Who>,
     /// The name of this audience [default: the names in --for, joined with _].
     #[arg(long, value_name = "NAME")]
@@ -28,12 +28,6 @@ pub(super) struct AudienceArgs {
     #[arg(long, value_name = "[TABLE:]NAMES", requires = "readers")]
     #[arg(conflicts_with = "publication")]
     columns: Vec<String>,
-}
-
-fn reader(text: &str) -> Result<Who, &'static str> {
-    let named = lists::item(text).ok();
-    let named = named.filter(|who: &Who| who.member().is_some());
-    named.ok_or("expected MEMBER or MEMBER/CLIENT")
 }
 
 impl AudienceArgs {

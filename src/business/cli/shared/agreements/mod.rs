@@ -21,7 +21,7 @@ use serde_json::json;
 use crate::shared::field_sets::UPDATE_LIMITS;
 use crate::shared::private_fields::Remarks;
 use crate::shared::reads::reader::Reader;
-use crate::shared::rejection::{at_key, rejection};
+use crate::shared::rejection::{encode_within, judge};
 use crate::shared::writer::Writer;
 
 /// Returns the agreement `id`, decrypted if `signing` names a key.
@@ -45,12 +45,10 @@ pub(crate) const PROPOSAL_LIMITS: &str =
     "an agreement can have 8 parties, and a transaction of 64 KiB and 256 keys";
 
 pub(crate) fn encode(operation: &Operation) -> Result<Bytes, Failure> {
-    let bytes = operation.to_bytes().map(Bytes::from);
-    let limits = match operation.update() {
-        Some(_) => UPDATE_LIMITS,
-        None => PROPOSAL_LIMITS,
-    };
-    bytes.map_err(|why| Failure::usage(ErrorName::InvalidOperation, why, limits))
+    match operation.update() {
+        Some(_) => encode_within(operation, UPDATE_LIMITS),
+        None => encode_within(operation, PROPOSAL_LIMITS),
+    }
 }
 
 pub(crate) async fn writer_of(
@@ -154,12 +152,9 @@ pub(crate) async fn result_of(
     let Some(result) = &submitted.result else {
         return Ok(String::new());
     };
-    if result.code == 0 {
+    let Err(failure) = judge(client, operation, submitted).await else {
         return Ok(result.value.clone());
-    }
-
-    let failure = rejection(client, operation, result).await;
-    let failure = at_key(failure, client.failed_key(operation, submitted).await);
+    };
 
     let show = |id| on_ledger(format!("agreement show {id}"));
     let is_about_signer =

@@ -263,6 +263,6 @@ fn name(name: &str) -> String {
 }
 
 /// Formats a key or a value so that a proposer cannot make it look like a part of its neighbour.
-fn quoted(bytes: &[u8]) -> String {
+pub(crate) fn quoted(bytes: &[u8]) -> String {
     str::from_utf8(bytes).map_or_else(|_| terminal::bytes(bytes), terminal::quoted)
 }

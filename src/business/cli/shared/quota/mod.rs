@@ -2,9 +2,8 @@
 
 pub(crate) mod share_effects;
 
-use bytes::Bytes;
 use consortium_api::{Usage, Wait};
-use consortium_application::kv;
+use consortium_business_procedures::ledger::empty_operation;
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::target::Targets;
 use consortium_client::Client;
@@ -19,17 +18,17 @@ pub(crate) async fn read(targets: &Targets) -> Result<Usage, Failure> {
 
 /// Makes the ledger produce blocks until no removal is left, and returns the usage after that.
 pub(crate) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, Failure> {
-    let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
-    let nothing = Bytes::from(nothing.expect("an empty operation must be within the size limits"));
-
-    let since = client.submit(nothing.clone(), Wait::Durable).await?.height;
+    let since = client
+        .submit(empty_operation(), Wait::Durable)
+        .await?
+        .height;
     loop {
         // A member that lags may not know of the removal yet.
         let usage = read(targets).await?;
         if usage.removals == 0 && usage.height >= since {
             return Ok(usage);
         }
-        client.submit(nothing.clone(), Wait::Durable).await?;
+        client.submit(empty_operation(), Wait::Durable).await?;
     }
 }
 
