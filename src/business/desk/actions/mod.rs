@@ -145,11 +145,9 @@ impl Desk {
         &self,
         caller: &Caller,
         call: &Call,
+        rulebook: &Arc<ActiveRulebook>,
     ) -> Result<api::Trial, Problem> {
-        let rulebook = self
-            .rulebook_for(|rulebook| prepare(call, caller, rulebook).is_ok())
-            .await?;
-        let prepared = prepare(call, caller, &rulebook)?;
+        let prepared = prepare(call, caller, rulebook)?;
 
         let key = whole_key(prepared.space, &call.request.key);
         let entry = self.read_current(&key).await?;
@@ -160,7 +158,7 @@ impl Desk {
         // A new record has no version that would stop a second agreement for the same task. This
         // comes first, because the agreement could execute between the two checks.
         if prepared.action.reference.is_some() {
-            self.require_unproposed(caller, prepared.action, &key, &rulebook)
+            self.require_unproposed(caller, prepared.action, &key, rulebook)
                 .await?;
         }
 
@@ -173,14 +171,14 @@ impl Desk {
             };
             return Err(rulebook.locate(Code::Rule.because(message), &key));
         }
-        if self.availability(prepared.action, &row, &rulebook).await? == Availability::Unavailable {
+        if self.availability(prepared.action, &row, rulebook).await? == Availability::Unavailable {
             let message = format!(
                 "'{}' is not open to {} on this record",
                 call.name, self.company
             );
             return Err(rulebook.locate(Code::Changed.because(message), &key));
         }
-        Box::pin(self.dry_run(caller, &prepared.changes)).await
+        Box::pin(self.try_changes(caller, &prepared.changes, rulebook)).await
     }
 
     /// Fails if `action` is a task that one of our drafts or agreements would perform.
@@ -218,9 +216,9 @@ impl Desk {
         if let Some(outcome) = self.saved_outcome(ticket).await? {
             return Ok(outcome);
         }
-        let rulebook = self
-            .rulebook_for(|rulebook| prepare(call, caller, rulebook).is_ok())
-            .await?;
+
+        // The ledger does not enforce an action, so it would not refuse one that has been replaced.
+        let rulebook = self.current_rulebook().await?;
         let Prepared {
             space,
             action,
@@ -238,7 +236,7 @@ impl Desk {
             let trial = async {
                 let version = call.request.version;
                 premises = self.premises(action, &key, version, &rulebook).await?;
-                self.try_action(caller, call).await
+                self.try_action(caller, call, &rulebook).await
             };
             let tried = Box::pin(trial).await;
             let problem = match tried.map_or_else(Some, |trial| trial.problem) {

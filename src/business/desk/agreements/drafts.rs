@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use crate::problem::{Code, Problem};
 use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 use crate::writes::journal::{Attempt, Failure, Ticket, outcome_unknown};
-use crate::writes::plan::{Plan, encode, proposed_terms};
+use crate::writes::plan::{encode, proposed_terms};
 
 const LIFETIME_DEFAULT_S: u32 = 7 * 86_400;
 /// The most drafts of one person or token that wait for approval.
@@ -40,61 +41,22 @@ impl Desk {
         request: api::Proposal,
         premises: Premises,
     ) -> Result<Decided, Problem> {
-        let rulebook = self
-            .rulebook_for(|rulebook| Plan::of(&request.changes, caller, rulebook).is_ok())
-            .await?;
-        let allowed = async {
-            let mut terms = self.plan(&request.changes, caller, &rulebook).await?.terms;
+        let request = &request;
+        let premises = &premises;
+        let plan = |rulebook: Arc<ActiveRulebook>| async move {
+            let planned = Box::pin(self.plan(&request.changes, caller, &rulebook)).await?;
+            let mut terms = planned.terms;
             premises.add_to(&mut terms);
 
             // A malformed request must not use up its idempotency key.
-            encode_proposal(&request, terms.clone(), &self.company)?;
+            encode_proposal(request, terms.clone(), &self.company)?;
             Ok(terms)
-        };
-        let terms = match allowed.await {
-            Ok(terms) => terms,
-            Err(problem) => return self.refuse(ticket, problem).await,
         };
 
         let id = ticket.draft_id();
-        let first_time = async |attempt: Attempt| {
-            let _turn = self.lock_case(&id).await;
-            if let Some(draft) = self.draft(&id)? {
-                return self.submit_draft(caller, draft, &rulebook).await;
-            }
-
-            let trial = async {
-                Box::pin(self.check_places(&terms, &rulebook)).await?;
-                self.try_terms(&terms, &request.parties, &rulebook).await
-            };
-            self.heed(trial.await, attempt).await?;
-
-            // The approvers must see the figures that will be signed.
-            let terms = self.with_filled(terms.clone(), &rulebook).await?;
-            let operation = encode_proposal(&request, terms.clone(), &self.company)?;
-
-            let mut draft = Draft {
-                id,
-                operation: hex::encode(operation),
-                author: caller.identity.clone(),
-                created_s: attempt.begun_s,
-                stage: Stage::Waiting,
-                refusals: 0,
-                ledger_id: Some(attempt.id),
-                is_write: request.parties.is_empty(),
-                needs_two_people: self
-                    .needs_two_people(&terms, Some(caller), &rulebook)
-                    .await?,
-                erased: BTreeSet::new(),
-                erasable: Vec::new(),
-                is_purged: false,
-            };
-            Box::pin(self.watch_erasable(&mut draft, &rulebook)).await?;
-            self.submit_draft(caller, draft, &rulebook).await
-        };
-
-        let proposed = self.once(ticket, async |attempt| {
-            let failure = match Box::pin(first_time(attempt)).await {
+        let run = |terms: Update, rulebook: Arc<ActiveRulebook>, attempt: Attempt| async move {
+            let made = self.make_draft(caller, id, request, &terms, attempt, &rulebook);
+            let failure = match Box::pin(made).await {
                 Ok(decided) => return Ok(decided),
                 Err(failure) => failure,
             };
@@ -106,15 +68,60 @@ impl Desk {
             }
 
             // Another desk may have sent this request with other defaults or figures.
-            let stated = proposal_for(&request, terms.clone(), &self.company)?;
+            let stated = proposal_for(request, terms, &self.company)?;
             let people = people_of(slice::from_ref(caller));
             let earlier = self.earlier_agreement(&stated, &people, attempt.id, &rulebook);
             match Box::pin(earlier).await? {
                 Some(agreement) => Ok(decided(agreement, State::Open, 0)),
                 None => Err(failure),
             }
-        });
-        Ok(proposed.await?)
+        };
+        self.plan_and_run(ticket, plan, run).await
+    }
+
+    /// Submits the draft `id`, after making it unless an earlier attempt has done so.
+    async fn make_draft(
+        &self,
+        caller: &Caller,
+        id: Digest,
+        request: &api::Proposal,
+        terms: &Update,
+        attempt: Attempt,
+        rulebook: &ActiveRulebook,
+    ) -> Result<Decided, Failure> {
+        let _turn = self.lock_case(&id).await;
+        if let Some(draft) = self.draft(&id)? {
+            return self.submit_draft(caller, draft, rulebook).await;
+        }
+
+        let trial = async {
+            Box::pin(self.check_places(terms, rulebook)).await?;
+            self.try_terms(terms, &request.parties, rulebook).await
+        };
+        self.heed(trial.await, attempt).await?;
+
+        // The approvers must see the figures that will be signed.
+        let terms = self.with_filled(terms.clone(), rulebook).await?;
+        let operation = encode_proposal(request, terms.clone(), &self.company)?;
+
+        let mut draft = Draft {
+            id,
+            operation: hex::encode(operation),
+            author: caller.identity.clone(),
+            created_s: attempt.begun_s,
+            stage: Stage::Waiting,
+            refusals: 0,
+            ledger_id: Some(attempt.id),
+            is_write: request.parties.is_empty(),
+            needs_two_people: self
+                .needs_two_people(&terms, Some(caller), rulebook)
+                .await?,
+            erased: BTreeSet::new(),
+            erasable: Vec::new(),
+            is_purged: false,
+        };
+        Box::pin(self.watch_erasable(&mut draft, rulebook)).await?;
+        self.submit_draft(caller, draft, rulebook).await
     }
 
     /// Saves a new draft with its author's approval, if they may give one.

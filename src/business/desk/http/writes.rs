@@ -134,8 +134,11 @@ async fn try_action(call: Call, body: Body) -> Answer<api::Trial> {
         name: call.text("action")?,
         request: read_json(body).await?,
     };
-    call.on_thread(async move |call| call.desk.try_action(&call.caller, &action).await)
-        .await
+    call.on_thread(async move |call| {
+        let rulebook = call.desk.current_rulebook().await?;
+        call.desk.try_action(&call.caller, &action, &rulebook).await
+    })
+    .await
 }
 
 async fn perform(call: Call, body: Body) -> Answer<api::Performed> {

@@ -18,8 +18,8 @@ use consortium_records::Query;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::Mirror;
 use super::copy::LocalCopy;
+use super::{Mirror, text_in};
 use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::spaces::ActiveRulebook;
@@ -97,25 +97,37 @@ impl Desk {
         self.current_within(BRIEF_WAIT).await
     }
 
-    /// Returns the rulebook for a request that goes to the members anyway. It waits for a current
-    /// one only if the last known one does not `admit` the request, so that an old rulebook refuses
-    /// nothing, and an ordinary write needs no further round trip.
-    pub(crate) async fn rulebook_for(
-        &self,
-        admit: impl FnOnce(&ActiveRulebook) -> bool,
-    ) -> Result<Arc<ActiveRulebook>, Problem> {
-        let rulebook = self.mirror.rulebook();
-        if admit(&rulebook) {
-            return Ok(rulebook);
+    /// Returns the rulebook in effect. It waits for the copy only if that has another one.
+    pub(crate) async fn current_rulebook(&self) -> Result<Arc<ActiveRulebook>, Problem> {
+        let page = Box::pin(self.client.query(Query::rulebook())).await;
+        let text = text_in(page.map_err(Problem::of_read)?).unwrap_or_default();
+        if text != self.mirror.rulebook().text {
+            self.current().await?;
         }
-        self.current().await?;
         Ok(self.mirror.rulebook())
     }
 
-    /// Like [`Desk::rulebook_for`], for a request that needs the space `name`.
+    /// Returns the rulebook in effect if it has replaced the one that a request has `used`, and may
+    /// therefore lift its `refusal`.
+    pub(crate) async fn replacement_of(
+        &self,
+        used: &ActiveRulebook,
+        refusal: &Problem,
+    ) -> Result<Option<Arc<ActiveRulebook>>, Problem> {
+        if refusal.code.is_inconclusive() {
+            return Ok(None);
+        }
+        let current = self.current_rulebook().await?;
+        Ok((current.text != used.text).then_some(current))
+    }
+
+    /// Returns the last known rulebook if it has the space `name`, and otherwise the current one.
     pub(crate) async fn rulebook_with(&self, name: &str) -> Result<Arc<ActiveRulebook>, Problem> {
-        self.rulebook_for(|rulebook| rulebook.named(name).is_some())
-            .await
+        let rulebook = self.mirror.rulebook();
+        if rulebook.named(name).is_some() {
+            return Ok(rulebook);
+        }
+        self.current_rulebook().await
     }
 
     async fn current_within(&self, wait: Duration) -> Result<Current, Problem> {

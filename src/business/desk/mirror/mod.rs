@@ -306,9 +306,14 @@ async fn read_rulebook(client: &Client, floor: u64) -> Result<ActiveRulebook, Pr
     rulebook_in(page)
 }
 
-pub(crate) fn rulebook_in(page: Page) -> Result<ActiveRulebook, Problem> {
+/// Returns the text of the rulebook in `page`, if the ledger has one.
+fn text_in(page: Page) -> Option<Bytes> {
     let mut entries = page.answer.entries.into_iter();
-    let Some(text) = entries.find_map(|entry| entry.version?.value) else {
+    entries.find_map(|entry| entry.version?.value)
+}
+
+pub(crate) fn rulebook_in(page: Page) -> Result<ActiveRulebook, Problem> {
+    let Some(text) = text_in(page) else {
         return Ok(ActiveRulebook::default());
     };
 

@@ -1,35 +1,21 @@
 //! Every finding that the oracles allow.
 //!
-//! A limit is something that no design could prevent. Every other exception is a fault of the
-//! product, whatever the manual says about it, and stays here only until its cause is removed. Each
-//! exception has a plan in `plans/exceptions` that needs it, so `./test --long` fails when it can
-//! be deleted.
-
-use std::fmt;
+//! Each exception is a limit, which is something that no design could prevent. Any other finding is
+//! a fault of the product, whatever the manual says about it. Each exception has a plan in
+//! `plans/exceptions` that needs it, so `./test --long` fails when it can be deleted.
 
 use crate::findings::Fact::*;
 use crate::findings::Symptom::*;
 use crate::findings::{Fact, Finding, Symptom};
 use crate::limits::Limit;
-use crate::plan::{Slip as Mistake, Space, Via as Interface};
+use crate::plan::{Slip as Mistake, Space};
 
 struct Exception {
     name: &'static str,
     symptoms: &'static [Symptom],
     /// The finding must have at least one fact of each list.
     when: &'static [&'static [Fact]],
-    reason: Reason,
-}
-
-/// Why an exception exists.
-#[derive(Clone, Copy)]
-pub(crate) enum Reason {
-    Limit(Limit),
-    Fault {
-        cause: &'static str,
-        /// The change that will remove the cause.
-        remedy: &'static str,
-    },
+    limit: Limit,
 }
 
 const EXCEPTIONS: &[Exception] = &[
@@ -50,17 +36,7 @@ const EXCEPTIONS: &[Exception] = &[
                 Slip(Mistake::KeyColumn),
             ],
         ],
-        reason: Reason::Limit(Limit::ReadersKeepValues),
-    },
-    Exception {
-        name: "desk-plans-with-a-replaced-rulebook",
-        symptoms: &[ValidRefused],
-        when: &[&[Via(Interface::Desk)], &[JustRevised]],
-        reason: Reason::Fault {
-            cause: "A desk plans a write with the rulebook of its copy, which may just have been \
-                    replaced, and the client then refuses the plan.",
-            remedy: "The desk confirms its rulebook before each write, which costs a round trip.",
-        },
+        limit: Limit::ReadersKeepValues,
     },
     Exception {
         name: "secret-in-a-key",
@@ -69,7 +45,7 @@ const EXCEPTIONS: &[Exception] = &[
             &[Slip(Mistake::KeyColumn)],
             &[In(Space::People), In(Space::Claims)],
         ],
-        reason: Reason::Limit(Limit::SecretInPublicPlace),
+        limit: Limit::SecretInPublicPlace,
     },
 ];
 
@@ -87,21 +63,11 @@ pub(crate) fn allowing(finding: &Finding) -> Option<&'static str> {
     Some(exception.name)
 }
 
-/// Returns why the exception called `name` exists.
-pub(crate) fn reason(name: &str) -> Reason {
+/// Returns why nothing can prevent the exception called `name`.
+pub(crate) fn reason(name: &str) -> &'static str {
     let exception = EXCEPTIONS.iter().find(|exception| exception.name == name);
-    exception.expect("the name comes from this list").reason
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Limit(limit) => write!(f, "Nothing can prevent this. {}", limit.reason()),
-            Self::Fault { cause, remedy } => {
-                write!(f, "This is a known fault. {cause} The remedy: {remedy}")
-            }
-        }
-    }
+    let exception = exception.expect("the name comes from this list");
+    exception.limit.reason()
 }
 
 #[cfg(test)]

@@ -150,8 +150,6 @@ pub(crate) enum Fact {
     OnlyProposed,
     /// Only an earlier rulebook declared the field.
     Retired,
-    /// A new rulebook is the last event that the model has noted.
-    JustRevised,
 
     /// The write named the company that can decrypt it.
     Named,

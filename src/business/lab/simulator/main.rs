@@ -88,7 +88,7 @@ fn run(options: &Options) -> Result<bool> {
         let report = options.worker.run(&plan)?;
         for exception in &report.exceptions {
             println!(
-                "{name} needs the exception {exception}. {}",
+                "{name} needs the exception {exception}. Nothing can prevent this. {}",
                 exceptions::reason(exception)
             );
         }

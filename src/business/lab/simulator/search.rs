@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use crate::Result;
 use crate::coverage::{Coverage, possible_pairs};
-use crate::exceptions::{self, Reason};
+use crate::exceptions;
 use crate::findings::{Finding, Symptom};
 use crate::plan::{Plan, generate, shrink};
 use crate::worker::Worker;
@@ -245,26 +245,14 @@ impl Search {
     }
 }
 
-/// Counts the known faults apart from the limits, because only the faults can be removed.
 fn print_exceptions(seeds_by_name: &BTreeMap<String, Vec<u64>>) {
-    let mut faults = 0;
     for (name, seeds) in seeds_by_name {
-        let kind = match exceptions::reason(name) {
-            Reason::Limit(_) => "limit",
-            Reason::Fault { .. } => {
-                faults += 1;
-                "known fault"
-            }
-        };
         println!(
-            "The {kind} {name} was met by {} seeds, such as {}.",
+            "The limit {name} was met by {} seeds, such as {}.",
             seeds.len(),
             seeds[0]
         );
     }
-
-    let limits = seeds_by_name.len() - faults;
-    println!("The seeds met {faults} known faults, and {limits} limits that nothing can prevent.");
 }
 
 fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {

@@ -6,7 +6,7 @@
 
 use super::rulebook::{Audience, Protection};
 use super::{Content, Model, Operation, Parties, Write};
-use crate::findings::{Fact, Symptom};
+use crate::findings::Fact;
 use crate::plan::{Company, Field, Readers, Slip, Space, Via};
 
 impl Model {
@@ -164,17 +164,6 @@ impl Model {
         named
             .iter()
             .all(|protection| is_read(protection, old.parties))
-    }
-
-    /// Reports that the valid `write` has failed.
-    pub(crate) fn report_refusal(&mut self, write: &Write, detail: &str) {
-        let mut origin = write.origin.clone();
-        let last = self.events.last();
-        if last.is_some_and(|event| event.fact == Fact::RulebookChanged) {
-            origin.facts.insert(Fact::JustRevised);
-        }
-
-        self.report(Symptom::ValidRefused, &write.key, &origin, detail);
     }
 }
 

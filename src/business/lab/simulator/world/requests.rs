@@ -367,7 +367,8 @@ impl World {
     pub(super) fn require_success(&mut self, step: &Step, write: &Write, outcome: &Outcome) {
         if *outcome != Outcome::Done {
             let detail = format!("`{step}` gives {outcome:?}");
-            self.model.report_refusal(write, &detail);
+            self.model
+                .report(Symptom::ValidRefused, &write.key, &write.origin, &detail);
         }
     }
 
