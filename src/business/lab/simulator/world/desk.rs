@@ -14,7 +14,7 @@ use crate::Result;
 use crate::machines::process::Process;
 use crate::machines::{Patience, files};
 use crate::model::{Content, Operation, View, Write};
-use crate::plan::{Company, Field, Slip, Space};
+use crate::plan::{Company, Field, Record, Slip, Space};
 
 pub(super) struct Desk {
     pub(super) process: Process,
@@ -93,6 +93,13 @@ impl Desk {
     }
 
     pub(super) async fn send(&self, write: &Write, mode: Mode) -> Result<Reply> {
+        if write.operation == Operation::Forget {
+            let Record { space, number } = write.record;
+            let body = json!({"key": number.word(), "version": write.version});
+            let path = format!("/v1/spaces/{space}/erasures");
+            return self.post(&path, body).await;
+        }
+
         let mut body = json!({"changes": [change_of(write)]});
         let mut path = if mode == Mode::DryRun {
             "dry-runs"

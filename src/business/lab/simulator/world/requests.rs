@@ -74,8 +74,8 @@ impl World {
 
         let mut version = None;
         if via == Via::Desk && operation != Operation::Set {
-            // A deletion is a version too, which a put must name.
-            let is_named = operation == Operation::Put || self.model.content(&key).is_some();
+            // A deletion is a version too, which a put or an erasure must name.
+            let is_named = operation != Operation::Delete || self.model.content(&key).is_some();
             version = Some(if is_named {
                 self.model.version(&key)
             } else {
@@ -111,10 +111,10 @@ impl World {
                 Via::Command
             }
             _ if step.kind == Kind::Attach => Via::Command,
-            Via::Desk if operation != Operation::Forget => Via::Desk,
+            Via::Desk => Via::Desk,
             _ if is_agreement => Via::Command,
             Via::Import if matches!(operation, Operation::Put | Operation::Set) => Via::Import,
-            Via::Desk | Via::Import | Via::Command => Via::Command,
+            Via::Import | Via::Command => Via::Command,
             via if via.needs_real_processes() && self.settings.is_real => via,
             Via::Library | Via::Sql | Via::Python | Via::JavaScript => Via::Library,
         }
