@@ -1,37 +1,31 @@
 //! Removes erased values and erased people from the desk's own state.
 //!
 //! The operator erases a person by deleting one file, and the desk then deletes whatever else names
-//! them. An erased value is gone by the time that the desk learns of the erasure, so it cannot be
-//! searched for. The desk instead deletes each saved item that quotes a value which no record has
-//! any more. `mirror` takes care of the lists, and `agreements::purge` of the terms of drafts.
+//! them. An erased value can be in any text that people have typed, which is in the saved items and
+//! the drafts. Each round compares those with the records (`quotes`). `mirror` takes care of the
+//! lists, and `agreements::purge` of the drafts that would write an erased record.
 //!
 //! Invariants:
-//! - A request gets a saved item only after it has been checked against all earlier erasures.
+//! - A request gets a text with quotes only after it has been checked against all earlier erasures.
 //!   Enforced by `await_erasures`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_rulebook::Space;
-use serde::de::IgnoredAny;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::access::rights::Right;
-use crate::access::view::View;
-use crate::config::{ALL_SPACES, Grant};
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::saved::{Kind, Saved};
-use crate::store::Shelf;
+use crate::quotes::Terms;
 
 /// The pause after each round, which bounds the work that a series of erasures causes.
 const PAUSE: Duration = Duration::from_secs(5);
-/// Nothing announces that the operator has deleted a file, so the desk looks this often.
+/// How often the desk looks for deleted files, and for new values that an earlier text quotes.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// The number of erasures against which the saved items have been checked since the start.
+/// The number of erasures against which the typed texts have been checked since the start.
 #[derive(Default)]
 pub(crate) struct Checked(Mutex<Option<u64>>);
 
@@ -41,7 +35,9 @@ impl Desk {
         loop {
             let round = self.on_thread(async |desk| {
                 desk.remove_erased_people().await?;
-                desk.remove_erased_values().await
+                let mut checked = desk.checked_erasures.0.lock().await;
+                *checked = Some(Box::pin(desk.review_texts()).await?);
+                Ok(())
             });
             if let Err(problem) = round.await {
                 tracing::warn!(
@@ -54,18 +50,21 @@ impl Desk {
         }
     }
 
-    /// Waits until no saved item of the space `name` quotes a value that has been erased.
-    pub(crate) async fn await_erasures(&self, name: &str) -> Result<(), Problem> {
-        if !self
-            .mirror
-            .rulebook()
-            .named(name)
-            .is_some_and(has_erasable_values)
-        {
-            return Ok(());
-        }
+    /// Waits until no text quotes a value that has been erased. The caller must not have locked a
+    /// draft.
+    pub(crate) async fn await_erasures(&self) -> Result<(), Problem> {
         self.current().await?;
-        self.remove_erased_values().await
+        let mut checked = self.checked_erasures.0.lock().await;
+        if *checked != Some(self.mirror.erasures_count()) {
+            *checked = Some(Box::pin(self.review_texts()).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the texts are known to have been checked against all erasures in the copy.
+    pub(crate) fn has_checked_erasures(&self) -> bool {
+        let checked = self.checked_erasures.0.try_lock();
+        checked.is_ok_and(|checked| *checked == Some(self.mirror.erasures_count()))
     }
 
     async fn remove_erased_people(&self) -> Result<(), Problem> {
@@ -73,61 +72,41 @@ impl Desk {
         self.sessions().end_those_of_erased().await?;
         self.remove_unused_histories().await?;
         self.remove_erased_approvers().await?;
-        self.remove_erased_authors().await?;
-
-        // An item's id is a digest of its owner, so we rule out the ids of all known people.
-        let stored = self.store.all::<IgnoredAny>(Shelf::Saved)?;
-        let mut orphans = BTreeSet::from_iter(stored.into_iter().map(|(id, _)| id));
-        let rulebook = self.mirror.rulebook();
-        for owner in self.files.hidden_fields_by_subject(&self.config)?.keys() {
-            for space in rulebook.spaces() {
-                orphans.remove(&Saved::new(self, Kind::Views, space, Some(owner)).id);
-            }
-        }
-        for space in rulebook.spaces() {
-            orphans.remove(&Saved::new(self, Kind::Layouts, space, None).id);
-        }
-
-        for id in orphans {
-            self.store.remove(Shelf::Saved, &id).await?;
-        }
-        Ok(())
+        self.remove_erased_authors().await
     }
 
-    async fn remove_erased_values(&self) -> Result<(), Problem> {
-        let mut checked = self.checked_erasures.0.lock().await;
-        let erasures_count = *self.mirror.subscribe_to_erasures().borrow();
-        if *checked == Some(erasures_count) {
-            return Ok(());
-        }
-
+    /// Removes the texts whose quotes have left the records, and notes the new quotes of the
+    /// others. Returns the number of erasures that this covers.
+    async fn review_texts(&self) -> Result<u64, Problem> {
+        let erasures_count = self.mirror.erasures_count();
         let rulebook = self.mirror.rulebook();
-        let people = self.files.hidden_fields_by_subject(&self.config)?;
-        let no_fields = BTreeSet::new();
-        let owners = people
-            .iter()
-            .map(|(subject, hide)| (Kind::Views, Some(subject), hide));
-        for (kind, owner, hide) in owners.chain([(Kind::Layouts, None, &no_fields)]) {
-            // Whether an item stays must not tell its owner about a hidden field.
-            let grant = Grant {
-                read: [ALL_SPACES.to_owned()].into(),
-                hide: hide.clone(),
-                ..Grant::default()
-            };
-            for space in rulebook
-                .spaces()
-                .iter()
-                .filter(|space| has_erasable_values(space))
-            {
-                if let Ok(view) = View::new(&grant, Right::Read, &rulebook, &space.name) {
-                    let saved = Saved::new(self, kind, space, owner);
-                    saved.remove_unless_found(&view).await?;
-                }
+        let lists = self.saved_lists(&rulebook).await?;
+        let drafts = self.all_drafts()?;
+
+        // All texts share one pass over the records.
+        let mut terms = Terms::default();
+        for list in &lists {
+            list.add_terms_to(&mut terms);
+        }
+        for (_, draft) in &drafts {
+            terms.merge(self.typed_in(draft)?);
+        }
+        let found = self.find_quotes(&terms).await?;
+
+        for list in &lists {
+            list.review(&found, &rulebook).await?;
+        }
+        let grants = self.files.grants_by_subject(&self.config)?;
+        for (id, draft) in &drafts {
+            let authors = grants.get(&draft.author.subject);
+            let authors = authors.map(Vec::as_slice).unwrap_or_default();
+            let typed = self.typed_in(draft)?;
+            let quotes = typed.quotes_among(&found, authors, &rulebook);
+            if quotes != draft.quotes {
+                Box::pin(self.review_draft(id, quotes, &found, &rulebook)).await?;
             }
         }
-
-        *checked = Some(erasures_count);
-        Ok(())
+        Ok(erasures_count)
     }
 }
 

@@ -25,6 +25,7 @@ const AMOUNT_BYTES_MAX: usize = 48;
 
 impl Desk {
     pub(crate) async fn inbox(&self, caller: &Caller, current: Current) -> Result<Inbox, Problem> {
+        self.await_erasures_in_drafts().await?;
         let rulebook = self.mirror.rulebook();
         let Listing {
             mut inbox,

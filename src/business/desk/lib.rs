@@ -41,6 +41,7 @@ mod migrate;
 mod mirror;
 mod page;
 mod problem;
+mod quotes;
 mod records;
 mod review;
 mod saved;

@@ -62,7 +62,7 @@ impl From<SavedItem> for Item {
             SavedItem::Whole(item) => item,
             SavedItem::Text(text) => Self {
                 text,
-                erasable_words: BTreeSet::new(),
+                quotes: BTreeSet::new(),
             },
         }
     }

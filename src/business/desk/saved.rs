@@ -1,40 +1,31 @@
 //! Keeps the settings that people save under a name: views of a list, and layouts of an import.
 //!
 //! They are in the encrypted store, because a filter or a constant can quote a private value.
-//!
-//! Nothing in a name or a search says whether it is an erasable value. Each item therefore notes
-//! which of its terms the records' erasable values have had, and is removed once one is gone.
+//! An item is removed once an erasable value that it quotes has left the records (`quotes`).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::slice;
 
 use consortium_crypto::{Digest, sha256};
-use consortium_rulebook::{Field, Kind as FieldKind, Space};
-use consortium_sheets::{Json, Layout};
+use consortium_rulebook::Space;
+use consortium_sheets::Layout;
 use serde::{Deserialize, Serialize};
-use unicode_normalization::UnicodeNormalization;
 use url::form_urlencoded;
 
 use crate::access::caller::Caller;
 use crate::access::rights::Right;
-use crate::access::view::View;
 use crate::api;
+use crate::config::Grant;
 use crate::desk::Desk;
-use crate::erasure::has_erasable_values;
 use crate::migrate::SavedItem;
-use crate::mirror::table::KeyRange;
 use crate::problem::{Code, Problem};
-use crate::store::Shelf;
+use crate::quotes::{Quotes, Terms, is_personal};
+use crate::spaces::ActiveRulebook;
+use crate::store::{CENTURY, Shelf};
 
 const ITEMS_MAX: usize = 50;
 const NAME_CHARS_MAX: usize = 80;
-/// Shorter words, such as "of" or "17", are in too many names by chance.
-const WORD_BYTES_MIN: usize = 3;
-/// Begins a term that can be any part of a value, whereas the others are whole words.
-const PART: char = '*';
 const TEXT_BYTES_MAX: usize = 16 << 10;
-/// Every item of the store has a lifetime, and these must not expire.
-const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The kind of a saved item. Its name in JSON is part of the stored item's id.
 #[derive(Clone, Copy, Serialize)]
@@ -58,15 +49,26 @@ impl Kind {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) text: String,
-    /// Those of its terms that an erasable value has had too.
-    pub(crate) erasable_words: BTreeSet<String>,
+    #[serde(default)]
+    pub(crate) quotes: Quotes,
 }
+
+type StoredItems = BTreeMap<String, SavedItem>;
 
 /// The settings of one kind for one space and one owner.
 pub(crate) struct Saved<'a> {
     desk: &'a Desk,
     kind: Kind,
-    pub(crate) id: Digest,
+    id: Digest,
+}
+
+/// Such settings as they were at one moment.
+pub(crate) struct SavedList<'a> {
+    saved: Saved<'a>,
+    space: &'a Space,
+    /// The rights of everybody who can have written them.
+    authors: Vec<Grant>,
+    items: BTreeMap<String, Item>,
 }
 
 impl Desk {
@@ -105,98 +107,103 @@ impl Desk {
         }
 
         let rulebook = self.mirror.rulebook();
-        let view = caller.view(kind.right(), &rulebook, space)?;
-        let terms = terms_of(&name, &text, kind, view.space());
-        let item = Item {
-            text,
-            erasable_words: self.erasable_among(&terms, &view).await?,
-        };
+        let space = caller.view(kind.right(), &rulebook, space)?.space();
+        let terms = terms_of(&name, &text, kind, space);
+        let found = self.find_quotes(&terms).await?;
+        let quotes = terms.quotes_among(&found, slice::from_ref(caller.grant()), &rulebook);
+
+        let item = Item { text, quotes };
         saved.change(|items| _ = items.insert(name, item)).await
     }
 
-    /// Returns those of `terms` that occur in an erasable value which `view` shows.
-    async fn erasable_among(
-        &self,
-        terms: &BTreeSet<String>,
-        view: &View<'_>,
-    ) -> Result<BTreeSet<String>, Problem> {
-        let space = view.space();
-        let mut found = BTreeSet::new();
-        if terms.is_empty() || !has_erasable_values(space) {
-            return Ok(found);
-        }
+    /// Returns all that is saved, and deletes the settings whose owner or space no longer exists.
+    pub(crate) async fn saved_lists<'a>(
+        &'a self,
+        rulebook: &'a ActiveRulebook,
+    ) -> Result<Vec<SavedList<'a>>, Problem> {
+        // A person exists before they save anything, so this order spares the views of a new one.
+        let mut stored = BTreeMap::from_iter(self.store.all::<StoredItems>(Shelf::Saved)?);
+        let grants = self.files.grants_by_subject(&self.config)?;
 
-        let current = self.current().await?;
-        self.mirror.await_spaces(current, &[&space.name]).await;
-        let sections = {
-            let copy = self.mirror.read_current(current, &[&space.name])?;
-            let table = copy.tables.get(&space.name);
-            table.map_or_default(|table| table.sections(&KeyRange::default()))
-        };
+        // An id is a digest of the owner, so we try the ids of all known people.
+        let mut lists = Vec::new();
+        for space in rulebook.spaces() {
+            let mut importers = Vec::from_iter(grants.values().flatten().cloned());
+            importers.retain(|grant| grant.decide(Right::Replace, rulebook, &space.name).is_ok());
 
-        let fields = Vec::from_iter(view.fields().filter(|field| is_personal(field, space)));
-        let mut look_in = |text: &str| {
-            let words = words_in(text);
-            let text = folded(text);
-            let occurs = |term: &&String| match term.strip_prefix(PART) {
-                Some(part) => text.contains(part),
-                None => words.contains(*term),
+            let mut add = |kind: Kind, owner: Option<&String>, authors: &[Grant]| {
+                let saved = Saved::new(self, kind, space, owner);
+                if let Some(items) = stored.remove(&saved.id) {
+                    lists.push(SavedList {
+                        saved,
+                        space,
+                        authors: authors.to_vec(),
+                        items: converted(items),
+                    });
+                }
             };
-            found.extend(terms.iter().filter(occurs).cloned());
-        };
-        for row in sections.iter().flat_map(|section| &section.rows) {
-            let row = view.of(row);
-            for value in fields.iter().filter_map(|field| row.field(&field.name)) {
-                value.walk(&mut |part: &Json| look_in(part.text().unwrap_or_default()));
-            }
-            if space.settings.is_forgettable {
-                look_in(&String::from_utf8_lossy(
-                    row.text().map_or(&[], |text| text),
-                ));
-            }
-            if space.settings.is_forgettable && space.hides_keys {
-                look_in(&String::from_utf8_lossy(row.key()));
+            add(Kind::Layouts, None, &importers);
+            for (subject, own) in &grants {
+                add(Kind::Views, Some(subject), own);
             }
         }
-        Ok(found)
+
+        for id in stored.keys() {
+            self.store.remove(Shelf::Saved, id).await?;
+        }
+        Ok(lists)
+    }
+}
+
+impl SavedList<'_> {
+    pub(crate) fn add_terms_to(&self, terms: &mut Terms) {
+        for (name, item) in &self.items {
+            terms.merge(terms_of(name, &item.text, self.saved.kind, self.space));
+        }
+    }
+
+    /// Removes the items with a quote that is no longer `found`, and notes the others' new quotes.
+    pub(crate) async fn review(
+        &self,
+        found: &Quotes,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
+        for (name, item) in &self.items {
+            let is_outdated = !item.quotes.is_subset(found);
+            let terms = terms_of(name, &item.text, self.saved.kind, self.space);
+            let quotes = terms.quotes_among(found, &self.authors, rulebook);
+            if !is_outdated && quotes.is_subset(&item.quotes) {
+                continue;
+            }
+
+            let update = |items: &mut BTreeMap<String, Item>| {
+                let Some(now) = items.get_mut(name).filter(|now| now.text == item.text) else {
+                    return;
+                };
+                if is_outdated {
+                    items.remove(name);
+                } else {
+                    now.quotes.extend(quotes);
+                }
+            };
+            self.saved.change(update).await?;
+        }
+        Ok(())
     }
 }
 
 impl<'a> Saved<'a> {
-    pub(crate) fn new(desk: &'a Desk, kind: Kind, space: &Space, owner: Option<&String>) -> Self {
+    fn new(desk: &'a Desk, kind: Kind, space: &Space, owner: Option<&String>) -> Self {
         let place = serde_json::json!(["saved", kind, space.name, owner]).to_string();
         let id = sha256(&[place.as_bytes()]);
         Self { desk, kind, id }
     }
 
-    /// Removes the items that quote an erasable value which no record shows in `view`.
-    pub(crate) async fn remove_unless_found(&self, view: &View<'_>) -> Result<(), Problem> {
-        let items = self.stored()?;
-        let terms = |name: &str, item: &Item| terms_of(name, &item.text, self.kind, view.space());
-        let all = items.iter().flat_map(|(name, item)| terms(name, item));
-        let found = self.desk.erasable_among(&all.collect(), view).await?;
-
-        for (name, item) in items {
-            if !item.erasable_words.is_subset(&found) {
-                self.remove(&name).await?;
-                continue;
-            }
-
-            // A record can have got one of the terms since the item was saved.
-            let erasable_words = &terms(&name, &item) & &found;
-            if erasable_words != item.erasable_words {
-                let note = |items: &mut BTreeMap<String, Item>| {
-                    if let Some(item) = items.get_mut(&name).filter(|now| now.text == item.text) {
-                        item.erasable_words = erasable_words;
-                    }
-                };
-                self.change(note).await?;
-            }
+    pub(crate) async fn items(&self) -> Result<api::SavedItems, Problem> {
+        if self.stored()?.values().any(|item| !item.quotes.is_empty()) {
+            Box::pin(self.desk.await_erasures()).await?;
         }
-        Ok(())
-    }
 
-    pub(crate) fn items(&self) -> Result<api::SavedItems, Problem> {
         let items = self.stored()?.into_iter();
         let items = items.map(|(name, item)| api::SavedItem {
             name,
@@ -226,79 +233,70 @@ impl<'a> Saved<'a> {
     }
 
     fn stored(&self) -> Result<BTreeMap<String, Item>, Problem> {
-        let stored: Option<BTreeMap<String, SavedItem>> =
-            self.desk.store.get(Shelf::Saved, &self.id)?;
-        let items = stored.into_iter().flatten();
-        Ok(items.map(|(name, item)| (name, item.into())).collect())
+        let stored = self.desk.store.get(Shelf::Saved, &self.id)?;
+        Ok(converted(stored.unwrap_or_default()))
     }
 }
 
-/// Returns the terms of an item that may be erasable values of `space`.
-fn terms_of(name: &str, text: &str, kind: Kind, space: &Space) -> BTreeSet<String> {
-    let mut terms = words_in(name);
-    // A program can save any text as a view. The page's options have neither spaces nor quotes.
-    if matches!(kind, Kind::Views) && text.contains([' ', '"']) {
-        terms.append(&mut words_in(text));
-    }
+fn converted(stored: StoredItems) -> BTreeMap<String, Item> {
+    let items = stored.into_iter();
+    items.map(|(name, item)| (name, item.into())).collect()
+}
 
-    for quote in quotes_in(text, kind, space) {
-        terms.append(&mut words_in(&quote));
-        if !quote.trim().is_empty() {
-            terms.insert(format!("{PART}{}", folded(quote.trim())));
-        }
+/// Returns what a person has typed into an item of `space`, without the names of its options.
+fn terms_of(name: &str, text: &str, kind: Kind, space: &Space) -> Terms {
+    let mut terms = Terms::of(name);
+    match kind {
+        Kind::Views => add_view(&mut terms, text, space),
+        Kind::Layouts => add_layout(&mut terms, text, space),
     }
     terms
 }
 
-fn folded(text: &str) -> String {
-    text.to_lowercase().nfc().collect()
+fn add_view(terms: &mut Terms, text: &str, space: &Space) {
+    for (option, value) in form_urlencoded::parse(text.as_bytes()) {
+        let parts = Vec::from_iter(value.splitn(3, ':'));
+        match (&*option, &parts[..]) {
+            ("search", _) => {
+                terms.add_text(&value);
+                terms.add_part(space, &value);
+            }
+            ("filter", [field, "eq" | "ne" | "contains" | "starts", operand]) => {
+                terms.add_text(operand);
+                if holds_personal_values(space, field) {
+                    terms.add_part(space, operand);
+                }
+            }
+            // A date or a number that bounds a range equals an erasable one only by chance.
+            ("filter", [_, _, bound]) if bound.starts_with(char::is_alphabetic) => {
+                terms.add_text(bound);
+            }
+            ("filter" | "sort" | "group" | "month" | "columns" | "sums", _) => {}
+            // A program can save any text as a view.
+            _ => terms.add_text(&format!("{option} {value}")),
+        }
+    }
 }
 
-/// Returns the words of `text` in lower case, without those that are too short to name anybody.
-fn words_in(text: &str) -> BTreeSet<String> {
-    let folded = folded(text);
-    let words = folded.split(|letter: char| !letter.is_alphanumeric());
-    let long = words.filter(|word| word.len() >= WORD_BYTES_MIN);
-    long.map(str::to_owned).collect()
-}
-
-/// Returns whether an erasure can make the desk's copy the last one of a value of `field`. The
-/// rulebook itself names the choices and the companies.
-fn is_personal(field: &Field, space: &Space) -> bool {
-    (field.is_erasable || space.settings.is_forgettable)
-        && !matches!(
-            field.kind,
-            FieldKind::Choice(_) | FieldKind::Boolean | FieldKind::Member
-        )
-}
-
-/// Returns the searches, and the values of the filters or constants for erasable fields.
-fn quotes_in(text: &str, kind: Kind, space: &Space) -> Vec<String> {
-    let is_personal = |name: &str| {
-        let field = space.field(name);
-        field.map_or(space.hides_keys, |field| is_personal(field, space))
+fn add_layout(terms: &mut Terms, text: &str, space: &Space) {
+    let Ok(mut layout) = Layout::parse(text) else {
+        terms.add_text(text);
+        return;
     };
 
-    let mut quotes = Vec::new();
-    if matches!(kind, Kind::Layouts) {
-        for (name, value) in Layout::parse(text).unwrap_or_default().constants {
-            if is_personal(&name) {
-                quotes.push(value);
-            }
+    for (field, value) in &layout.constants {
+        if holds_personal_values(space, field) {
+            terms.add_part(space, value);
         }
-        return quotes;
     }
 
-    for (option, value) in form_urlencoded::parse(text.as_bytes()) {
-        if option == "search" {
-            quotes.push(value.into_owned());
-        } else if option == "filter"
-            && let [name, "eq" | "ne" | "contains" | "starts", value] =
-                Vec::from_iter(value.splitn(3, ':'))[..]
-            && is_personal(name)
-        {
-            quotes.push(value.to_owned());
-        }
-    }
-    quotes
+    // A time zone is named after a city, which many addresses have too.
+    layout.utc_offset = None;
+    terms.add_values(serde_json::json!(layout).to_string().as_bytes());
+}
+
+/// `name` is a field of `space`, or else stands for its key.
+fn holds_personal_values(space: &Space, name: &str) -> bool {
+    let field = space.field(name);
+    field.map_or(space.hides_keys, |field| is_personal(field, space))
 }

@@ -43,6 +43,9 @@ const SALTS_AT_ONCE: usize = 64;
 /// The members accept a block whose time is up to ten minutes ahead of their own clocks.
 const CLOCK_ERROR_MAX_S: u64 = 15 * 60;
 
+/// The lifetime of an item that must not expire.
+pub(crate) const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
+
 /// The first byte of an item's key.
 #[derive(Clone, Copy)]
 pub(crate) enum Shelf {

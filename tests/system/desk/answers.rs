@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::world::{Caller, World, problem, put, set, text};
+use super::world::{Caller, Desk, World, problem, put, set, text};
 use crate::client::liar::Liar;
 
 const RULEBOOK: &str = r#"
@@ -35,11 +35,19 @@ fields = { host = "member", guest = { type = "text", erasable = true, readers = 
 "#;
 
 const VIEWS: &str = "/v1/spaces/visits/saved/views";
+const BILL_VIEWS: &str = "/v1/spaces/bills/saved/views";
+const BILL_LAYOUTS: &str = "/v1/spaces/bills/saved/layouts";
 
-async fn save_view(caller: &Caller, name: &str, options: &str) {
-    let saving = caller.request(Method::PUT, &format!("{VIEWS}?name={name}"));
-    let response = saving.json(&json!({"text": options})).send().await.unwrap();
+async fn save(caller: &Caller, path: &str, name: &str, text: &str) {
+    let saving = caller.request(Method::PUT, &format!("{path}?name={name}"));
+    let response = saving.json(&json!({"text": text})).send().await.unwrap();
     assert_eq!(response.status(), 204);
+}
+
+async fn saved_names(caller: &Caller, path: &str) -> Vec<String> {
+    let saved = caller.get(path).await.unwrap();
+    let items = saved["items"].as_array().unwrap().iter();
+    items.map(|item| text(&item["name"]).to_owned()).collect()
 }
 
 async fn status_of(caller: &Caller, path: &str) -> u16 {
@@ -63,7 +71,7 @@ async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
     });
     let mut desk = world.desk("alice", "");
     let leaver = desk.person("Leaver --group readers").await;
-    save_view(&leaver, "own", "sort=host").await;
+    save(&leaver, VIEWS, "own", "sort=host").await;
     let me = leaver.get("/v1/me").await.unwrap();
     let file = format!("alice/desk/people/{}.json", text(&me["person"]));
     fs::remove_file(world.place.path(&file)).unwrap();
@@ -75,6 +83,7 @@ async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
     a_breach_gives_no_value_until_it_is_corrected(world, erp, site).await;
     a_competitors_values_are_neither_zero_nor_empty(world, erp).await;
     an_erased_value_leaves_the_saved_views(world, erp).await;
+    an_erased_value_leaves_what_was_typed_in_other_spaces(world, &desk, erp).await;
 
     // The desk has looked for erased people when it started.
     let returner = desk.person("Leaver --group readers").await;
@@ -234,14 +243,70 @@ async fn an_erased_value_leaves_the_saved_views(world: &World, erp: &Caller) {
         ("j", "search=overdue"),
         ("k", "filter=guest%3Aeq%3ANobody"),
     ] {
-        save_view(erp, name, options).await;
+        save(erp, VIEWS, name, options).await;
     }
 
     world.run("alice", "forget visits/1 --as alice");
-    let kept = erp.get(VIEWS).await.unwrap();
-    let items = kept["items"].as_array().unwrap();
     assert_eq!(
-        Vec::from_iter(items.iter().map(|item| &item["name"])),
+        saved_names(erp, VIEWS).await,
         ["c", "d", "f for Grace", "g with love", "j", "k"]
     );
+}
+
+async fn an_erased_value_leaves_what_was_typed_in_other_spaces(
+    world: &World,
+    desk: &Desk<'_>,
+    erp: &Caller,
+) {
+    let visit = json!({"host": "alice", "guest": "May Somerville"});
+    erp.write(&[put("visits", "3", 0, visit)]).await.unwrap();
+
+    for (name, options) in [
+        ("Due%20in%20May", "search=may"),
+        ("Somerville", "sort=site"),
+        ("a", "search=somerville"),
+        ("b", "filter=site%3Aeq%3AMay+Somerville"),
+    ] {
+        save(erp, BILL_VIEWS, name, options).await;
+    }
+    save(erp, BILL_LAYOUTS, "a", r#"{"skip": [["Somerville", "*"]]}"#).await;
+    save(erp, BILL_LAYOUTS, "b", r#"{"skip": [["Sum", "*"]]}"#).await;
+
+    // These two must not learn whether their guess was right.
+    let guessers = [
+        desk.program("narrow --read bills"),
+        desk.program("blind --read * --hide visits.guest"),
+    ];
+    for guesser in &guessers {
+        save(guesser, BILL_VIEWS, "guess", "search=somerville").await;
+    }
+
+    let mut drafts = Vec::new();
+    for (key, title, site) in [
+        ("3", "Refund for Somerville", "east"),
+        ("4", "Bill for May", "east"),
+        ("5", "Gift for Somerville", "at May Somerville's"),
+    ] {
+        let bill = json!({"site": site, "status": "new", "total": 1});
+        let body = json!({"changes": [put("bills", key, 0, bill)], "parties": [], "title": title});
+        drafts.push(erp.post("/v1/proposals", &body).await.unwrap());
+    }
+    erp.decide(&drafts[2]["id"], "reject").await.unwrap();
+
+    world.run("alice", "forget visits/3 --as alice");
+    let mut shown = vec![erp.get("/v1/inbox").await.unwrap()];
+    for draft in &drafts {
+        let path = format!("/v1/agreements/{}", text(&draft["id"]));
+        shown.push(erp.get(&path).await.unwrap());
+    }
+    let shown = Value::from(shown);
+    assert!(!shown.to_string().contains("Somerville"), "{shown}");
+    assert_eq!(shown[1]["state"], "draft");
+    assert_eq!(shown[2]["title"], "Bill for May");
+
+    assert_eq!(saved_names(erp, BILL_VIEWS).await, ["Due in May"]);
+    assert_eq!(saved_names(erp, BILL_LAYOUTS).await, ["b"]);
+    for guesser in &guessers {
+        assert_eq!(saved_names(guesser, BILL_VIEWS).await, ["guess"]);
+    }
 }

@@ -63,6 +63,10 @@ impl Caller {
         }
     }
 
+    pub(crate) fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
     pub(crate) fn is_administrator(&self) -> bool {
         self.grant.administer
     }

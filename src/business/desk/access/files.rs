@@ -105,6 +105,18 @@ pub(crate) struct Membership {
     pub(crate) registration: Option<Registration>,
 }
 
+impl Token {
+    fn into_grant(self) -> Grant {
+        Grant {
+            read: self.read,
+            write: self.write,
+            approve: self.approve,
+            hide: self.hide,
+            administer: false,
+        }
+    }
+}
+
 impl Membership {
     /// Returns the desk's groups that the settings give the person.
     fn groups_under(self, config: &Config) -> BTreeSet<String> {
@@ -402,24 +414,21 @@ impl Files {
         Ok(!is_program && !self.person_path(&identity.person).try_exists()?)
     }
 
-    /// Returns the subject of every person and program, with the fields that are hidden from it.
-    pub(crate) fn hidden_fields_by_subject(
+    /// Returns the subject of every person and program, with the rights of the person or of each of
+    /// the program's tokens.
+    pub(crate) fn grants_by_subject(
         &self,
         config: &Config,
-    ) -> io::Result<BTreeMap<String, BTreeSet<String>>> {
+    ) -> io::Result<BTreeMap<String, Vec<Grant>>> {
         let mut all = BTreeMap::new();
         for (_, person) in self.all::<Person>(PEOPLE)? {
             let membership = self.membership(&person.subject)?;
-            let groups = membership.map(|membership| membership.groups_under(config));
-            all.insert(
-                person.subject,
-                config.grant_of(&groups.unwrap_or_default()).hide,
-            );
+            let grant = membership.map(|own| config.grant_of(&own.groups_under(config)));
+            all.insert(person.subject, Vec::from_iter(grant));
         }
         for (_, token) in self.all::<Token>(TOKENS)? {
-            all.entry(token_subject(&token.name))
-                .or_default()
-                .extend(token.hide);
+            let grants = all.entry(token_subject(&token.name)).or_default();
+            grants.push(token.into_grant());
         }
         Ok(all)
     }
@@ -542,23 +551,16 @@ impl Files {
             return Ok(None);
         }
 
-        let grant = Grant {
-            read: token.read,
-            write: token.write,
-            approve: token.approve,
-            hide: token.hide,
-            administer: false,
-        };
         Ok(Some(Caller {
             identity: Identity {
                 subject: token_subject(&token.name),
                 person: token.name.clone(),
             },
-            name: token.name,
+            name: token.name.clone(),
             groups: BTreeSet::new(),
             sign_outs: 0,
             credential: Credential::Token(secret.to_owned()),
-            grant,
+            grant: token.into_grant(),
         }))
     }
 

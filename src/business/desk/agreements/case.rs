@@ -28,6 +28,7 @@ use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem};
+use crate::quotes::Quotes;
 use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 use crate::writes::journal::outcome_unknown;
@@ -68,6 +69,9 @@ pub(crate) struct Draft {
     /// Whether its terms and title have been deleted. `operation` then only names the spaces.
     #[serde(default)]
     pub(crate) is_purged: bool,
+    /// The erasable values that its title and its terms quote.
+    #[serde(default)]
+    pub(crate) quotes: Quotes,
 }
 
 /// A record, and the time of the version that the desk has seen.
@@ -474,10 +478,15 @@ impl Desk {
         let mut decided = draft.clone();
         match draft.stage {
             Stage::Waiting | Stage::Sending { .. } => {
-                return store.put(Shelf::Draft, &draft.id, draft, RETENTION).await;
+                // If it expires, it must outlast the note that has its title.
+                let lifetime = RETENTION + DECIDED_RETENTION;
+                return store.put(Shelf::Draft, &draft.id, draft, lifetime).await;
             }
             // The terms may have a value that is erased later.
-            Stage::Sent { .. } | Stage::Unknown => decided.operation.clear(),
+            Stage::Sent { .. } | Stage::Unknown => {
+                decided.operation.clear();
+                decided.quotes.clear();
+            }
             Stage::Written => self.drop_terms(&mut decided)?,
             Stage::Rejected | Stage::Withdrawn | Stage::Erased => {}
         }

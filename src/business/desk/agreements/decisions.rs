@@ -26,6 +26,9 @@ impl Desk {
         id: Digest,
         digest: Digest,
     ) -> Result<Decided, Problem> {
+        // Signing would put the title on the ledger for good.
+        self.await_erasures_in(&id).await?;
+
         let _turn = self.lock_case(&id).await;
         let rulebook = self.mirror.rulebook();
         let case = self.case(caller, id).await?;

@@ -119,6 +119,7 @@ impl Desk {
             erased: BTreeSet::new(),
             erasable: Vec::new(),
             is_purged: false,
+            quotes: BTreeSet::new(),
         };
         Box::pin(self.watch_erasable(&mut draft, rulebook)).await?;
         self.submit_draft(caller, draft, rulebook).await
@@ -128,7 +129,7 @@ impl Desk {
     async fn submit_draft(
         &self,
         author: &Caller,
-        draft: Draft,
+        mut draft: Draft,
         rulebook: &ActiveRulebook,
     ) -> Result<Decided, Failure> {
         if let Stage::Sent { id } = draft.stage {
@@ -161,6 +162,11 @@ impl Desk {
                 let message = format!("{DRAFTS_MAX} of your drafts already wait for approval");
                 return Err(Code::Busy.because(message).into());
             }
+
+            let typed = self.typed_in(&draft)?;
+            let found = Box::pin(self.find_quotes(&typed)).await?;
+            let quotes = typed.quotes_among(&found, slice::from_ref(author.grant()), rulebook);
+            draft.quotes.extend(quotes);
 
             self.require_unsent(&draft).await?;
             self.confirm(author)?;

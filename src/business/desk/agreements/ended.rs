@@ -6,6 +6,8 @@
 //! Invariants:
 //! - A note has no value that can be erased, and names people only as the ledger does. Enforced by
 //!   `lasting_subject` and `lasting_title`.
+//! - It loses a draft's title that quotes an erased value of another space. Enforced by
+//!   `review_draft`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -192,6 +194,20 @@ impl Desk {
         self.end(&mut note, &case, ending, closed_by, rulebook);
         self.save_note(&id, &note).await.ok();
         Ok((!self.lifetime_of(&note).is_zero()).then_some(note))
+    }
+
+    pub(super) fn noted_title(&self, id: &Digest) -> Result<Option<String>, Problem> {
+        let note: Option<Note> = self.store.get(Shelf::Proposal, id)?;
+        Ok(note.and_then(|note| note.ended?.title))
+    }
+
+    pub(super) async fn remove_noted_title(&self, id: &Digest) -> Result<(), Problem> {
+        let mut note: Note = self.store.get(Shelf::Proposal, id)?.unwrap_or_default();
+        let title = note.ended.as_mut().and_then(|ended| ended.title.take());
+        if title.is_some() {
+            self.save_note(id, &note).await?;
+        }
+        Ok(())
     }
 
     async fn save_note(&self, id: &Digest, note: &Note) -> Result<(), Problem> {

@@ -4,6 +4,10 @@
 //! erasure that a closing, a new rulebook or a removal of data can take away. The values go even if
 //! the erasure is uncertain, because such a draft cannot be approved, and its author can make
 //! another.
+//!
+//! A draft for other records can quote an erased value too (`crate::quotes`). It loses such a
+//! title, and can still be approved. Its terms are those records' own data, so they go only when
+//! the draft has ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,8 +20,10 @@ use super::case::{Draft, Stage};
 use crate::api::Ending;
 use crate::desk::Desk;
 use crate::problem::Problem;
+use crate::quotes::{Quotes, Terms};
+use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
-use crate::writes::plan::encode;
+use crate::writes::plan::{encode, proposed_terms};
 
 /// The pause after each round, which bounds the work that a series of erasures causes.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -35,7 +41,7 @@ impl Desk {
         }
     }
 
-    fn all_drafts(&self) -> Result<Vec<(Digest, Draft)>, Problem> {
+    pub(crate) fn all_drafts(&self) -> Result<Vec<(Digest, Draft)>, Problem> {
         let mut drafts = self.store.all(Shelf::Draft)?;
         drafts.extend(self.store.all(Shelf::DecidedDraft)?);
         Ok(drafts)
@@ -105,6 +111,92 @@ impl Desk {
         self.save_draft(&draft).await?;
         self.note_ending(&case, Ending::Erased, None, &rulebook)
             .await
+    }
+
+    /// Waits until the draft `id`, if there is one, has no title that quotes an erased value.
+    pub(super) async fn await_erasures_in(&self, id: &Digest) -> Result<(), Problem> {
+        if self
+            .draft(id)?
+            .is_some_and(|draft| !draft.quotes.is_empty())
+        {
+            Box::pin(self.await_erasures()).await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Desk::await_erasures_in`], for all drafts. The copy must be current.
+    pub(crate) async fn await_erasures_in_drafts(&self) -> Result<(), Problem> {
+        let has_quotes = |(_, draft): &(Digest, Draft)| !draft.quotes.is_empty();
+        if !self.has_checked_erasures() && self.all_drafts()?.iter().any(has_quotes) {
+            Box::pin(self.await_erasures()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the author of `draft` has typed, as far as the desk still has that.
+    pub(crate) fn typed_in(&self, draft: &Draft) -> Result<Terms, Problem> {
+        if draft.operation.is_empty() {
+            return Ok(Terms::default());
+        }
+
+        let mut typed = Terms::of(&self.title_of(draft)?);
+        let terms = proposed_terms(&draft.proposal()?);
+        for (_, value) in &terms.transaction.changes {
+            typed.add_values(value.as_deref().unwrap_or_default());
+        }
+        for set in &terms.sets {
+            typed.add_values(set.fields.as_bytes());
+            typed.add_values(set.expected.as_bytes());
+        }
+        Ok(typed)
+    }
+
+    /// Once a draft has been written, only the note of its ending has the title.
+    fn title_of(&self, draft: &Draft) -> Result<String, Problem> {
+        match draft.proposal()?.title() {
+            Some(title) => Ok(title.to_owned()),
+            None => Ok(self.noted_title(&draft.id)?.unwrap_or_default()),
+        }
+    }
+
+    /// Adds the `new` quotes to the draft `id`, and deletes the text whose quotes are not `found`.
+    pub(crate) async fn review_draft(
+        &self,
+        id: &Digest,
+        new: Quotes,
+        found: &Quotes,
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
+        let _turn = self.lock_case(id).await;
+        let Some(old) = self.draft(id)? else {
+            return Ok(());
+        };
+        // A signed draft must keep its bytes, and its title is on the ledger anyway.
+        if old.operation.is_empty() || self.is_on_its_way(&old).await? {
+            return Ok(());
+        }
+
+        let mut draft = old.clone();
+        let has_lost = |typed: Terms| old.quotes.difference(found).any(|quote| typed.has(quote));
+        let has_ended = !self.case_of_draft(old.clone(), rulebook)?.is_undecided();
+        if has_lost(Terms::of(&self.title_of(&old)?)) {
+            self.remove_noted_title(id).await?;
+            let proposal = old.proposal()?;
+            let terms = proposed_terms(&proposal);
+            let untitled = Proposal::of_terms(proposal.parties, proposal.seconds, terms);
+            draft.operation = hex::encode(encode(&Operation::Propose(untitled))?);
+        }
+        if has_ended && has_lost(self.typed_in(&draft)?) {
+            self.drop_terms(&mut draft)?;
+        }
+
+        let typed = self.typed_in(&draft)?;
+        draft.quotes.extend(new);
+        draft.quotes.retain(|quote| typed.has(quote));
+        if draft.operation != old.operation || draft.quotes != old.quotes {
+            self.save_draft(&draft).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn drop_terms(&self, draft: &mut Draft) -> Result<(), Problem> {

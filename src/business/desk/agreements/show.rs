@@ -27,6 +27,7 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<api::Agreement, Problem> {
+        self.await_erasures_in(&id).await?;
         let rulebook = self.mirror.rulebook();
         let case = self.case(caller, id).await?;
         let agreement = &case.sealed;

@@ -9,6 +9,7 @@ use consortium_sheets::Json;
 
 use super::case::Case;
 use crate::api::Subject;
+use crate::erasure::has_erasable_values;
 use crate::inbox::amount_of;
 use crate::mirror::Mirror;
 use crate::spaces::{ActiveRulebook, is_keyless};
@@ -116,11 +117,8 @@ impl Topic {
 /// Returns the title, unless it is a draft's and could quote a value that can be erased. That of an
 /// agreement stays on the ledger anyway.
 pub(super) fn lasting_title(case: &Case, rulebook: &ActiveRulebook) -> Option<String> {
-    let is_erasable = |space: &Space| {
-        space.settings.is_forgettable || space.fields.iter().any(|field| field.is_erasable)
-    };
     let mut spaces = case.spaces.iter().map(|name| rulebook.named(name));
-    if case.draft.is_some() && spaces.any(|space| space.is_none_or(is_erasable)) {
+    if case.draft.is_some() && spaces.any(|space| space.is_none_or(has_erasable_values)) {
         return None;
     }
     case.sealed.title().map(str::to_owned)

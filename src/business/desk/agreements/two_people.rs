@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::MutexGuard;
-use std::time::Duration;
 
 use consortium_client::unstable::lock;
 use consortium_crypto::{Digest, sha256};
@@ -18,10 +17,8 @@ use crate::desk::Desk;
 use crate::problem::{Code, Problem};
 use crate::review::unknown_space;
 use crate::spaces::ActiveRulebook;
-use crate::store::{Shelf, Store};
+use crate::store::{CENTURY, Shelf, Store};
 use crate::writes::plan::terms_of;
-
-const RETENTION: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// The spaces that have needed two people under the present settings.
 #[derive(Clone)]
@@ -157,7 +154,7 @@ impl Desk {
                 .extend(spaces.map(|space| space.prefix.to_vec()));
             if listed.prefixes.len() > count_before {
                 self.store
-                    .put(Shelf::TwoPeople, &listed.id, &listed.prefixes, RETENTION)
+                    .put(Shelf::TwoPeople, &listed.id, &listed.prefixes, CENTURY)
                     .await?;
             }
         }

@@ -261,8 +261,7 @@ async fn export(
 async fn saved(call: Call) -> Answer<api::SavedItems> {
     call.on_thread(async |call| {
         let saved = call.desk.saved(&call.caller, &call.space, kind(&call)?)?;
-        call.desk.await_erasures(&call.space).await?;
-        saved.items()
+        saved.items().await
     })
     .await
 }

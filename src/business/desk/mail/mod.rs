@@ -29,15 +29,13 @@ use crate::api::Inbox;
 use crate::desk::Desk;
 use crate::health::Health;
 use crate::problem::{Code, Problem};
-use crate::store::{Shelf, now_s};
+use crate::store::{CENTURY, Shelf, now_s};
 
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 /// This is also how often an unused server is checked.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// A pause is this many times as long as reading the inboxes took, to limit the load on the desk.
 const PAUSE_FACTOR: u32 = 10;
-/// The store needs a lifetime, but a history is removed with its subscription.
-const HISTORY_LIFETIME: Duration = Duration::from_hours(100 * 365 * 24);
 
 struct Mailer<'a> {
     desk: &'a Arc<Desk>,
@@ -167,9 +165,7 @@ impl Mailer<'_> {
             history.note_write(item.id, written, self.is_watching && saved.was_complete);
         }
         if history != saved {
-            desk.store
-                .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)
-                .await?;
+            desk.store.put(Shelf::Mail, &id, &history, CENTURY).await?;
         }
 
         if self.reached_at.is_some()
@@ -198,9 +194,7 @@ impl Mailer<'_> {
                 Err(reason) => tracing::warn!(identity.person, reason, "an email was refused"),
             }
             history.record(sent.map(|()| notices), now_s());
-            desk.store
-                .put(Shelf::Mail, &id, &history, HISTORY_LIFETIME)
-                .await?;
+            desk.store.put(Shelf::Mail, &id, &history, CENTURY).await?;
         }
         Ok(history)
     }

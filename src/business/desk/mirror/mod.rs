@@ -124,6 +124,10 @@ impl Mirror {
         self.erasures.subscribe()
     }
 
+    pub(crate) fn erasures_count(&self) -> u64 {
+        *self.erasures.borrow()
+    }
+
     /// Returns whether every space has been listed, without which the position means nothing.
     pub(crate) fn is_loaded(&self) -> bool {
         let copy = self.read();
@@ -258,6 +262,8 @@ impl Mirror {
         step.items.extend(copy.take_completed());
         if step.has_erasure {
             copy.forget_recent();
+            // A request that sees the new position must also see the new count.
+            self.erasures.send_modify(|count| *count += 1);
         }
         copy.remember(step.sequence, step.items);
         copy.next_sequence = steps.next_sequence();
@@ -265,9 +271,6 @@ impl Mirror {
 
         if !step.reloads.is_empty() {
             self.load_requests.notify_one();
-        }
-        if step.has_erasure {
-            self.erasures.send_modify(|count| *count += 1);
         }
         self.height
             .send_modify(|height| *height = step.height.max(*height));

@@ -29,7 +29,7 @@ pub(crate) struct Step {
     pub(crate) erased: Vec<Bytes>,
     /// Whether the rulebook must be read again.
     pub(crate) may_change_rulebook: bool,
-    /// Whether any value may be gone, so that remembered changes and saved items could outlast it.
+    /// Whether any value may be gone, so that remembered changes and typed texts could outlast it.
     pub(crate) has_erasure: bool,
     /// Whether the transaction erases a whole record. Its row then describes the erasure.
     pub(crate) is_forget: bool,

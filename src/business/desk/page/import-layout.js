@@ -319,7 +319,7 @@ export class LayoutEditor {
     return el("div", { class: "import-settings" }, setting("Layout's name", this.#name), buttons);
   }
 
-  /** No erasure reaches a saved layout, so it keeps only ordinary companies and choices. */
+  /** Colleagues share a saved layout, so it keeps only ordinary companies and choices. */
   #lastingConstants() {
     const lasting = this.space.fields
       .filter(({ type, readers }) => readers.length === 0 && ["member", "choice"].includes(type))
