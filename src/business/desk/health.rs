@@ -250,13 +250,7 @@ impl Health {
     /// Returns the metrics in the text format of Prometheus.
     pub(crate) fn metrics(&self, desk: &Desk) -> String {
         let checks = self.checks(desk);
-        let rows: usize = desk
-            .mirror
-            .last_known()
-            .tables
-            .values()
-            .map(|table| table.len())
-            .sum();
+        let rows = desk.mirror.last_known().rows_count();
         let readings = self.readings();
 
         let mut text = String::new();

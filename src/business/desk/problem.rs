@@ -138,6 +138,14 @@ impl Problem {
     }
 }
 
+/// Returns `None` if `outcome` has failed for good, and fails if a repetition may succeed.
+pub(crate) fn unless_refused<T>(outcome: Result<T, Problem>) -> Result<Option<T>, Problem> {
+    match outcome {
+        Err(problem) if problem.code.is_inconclusive() => Err(problem),
+        outcome => Ok(outcome.ok()),
+    }
+}
+
 impl From<io::Error> for Problem {
     fn from(error: io::Error) -> Self {
         Self::internal(error)

@@ -8,7 +8,7 @@ use consortium_rulebook::{Field, Figure, Rulebook, Space};
 
 use crate::access::rule_inputs::{Input, inputs_of};
 use crate::config::ALL_SPACES;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 
 /// The rulebook in effect. If the ledger has none, this has no spaces, and `parsed` is `None`.
 #[derive(Default)]
@@ -24,7 +24,14 @@ pub(crate) struct ActiveRulebook {
 }
 
 impl ActiveRulebook {
-    pub(crate) fn new(rulebook: Rulebook, text: Bytes) -> Self {
+    pub(crate) fn parse(text: impl Into<Bytes>) -> Result<Self, Problem> {
+        let text: Bytes = text.into();
+        let rulebook = Rulebook::parse(&String::from_utf8_lossy(&text)).map_err(|error| {
+            Code::Unavailable.because(format!(
+                "this release cannot read the rulebook, so upgrade the desk: {error}"
+            ))
+        })?;
+
         let spaces = rulebook.spaces().iter();
         let inputs = spaces.map(|space| (space.name.clone(), inputs_of(&rulebook, space)));
 
@@ -51,13 +58,13 @@ impl ActiveRulebook {
             with_figures.insert(space.name.clone(), wider);
         }
 
-        Self {
+        Ok(Self {
             derived,
             with_figures,
             inputs: inputs.collect(),
             parsed: Some(rulebook),
             text,
-        }
+        })
     }
 
     pub(crate) fn spaces(&self) -> &[Space] {

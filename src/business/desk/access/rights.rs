@@ -211,8 +211,6 @@ fn field_at<'b>(path: &str, rulebook: &'b ActiveRulebook) -> Option<(&'b Space, 
 
 #[cfg(test)]
 mod tests {
-    use consortium_rulebook::Rulebook;
-
     use super::Right::{Approve, Prove, Read, ReadWhole, Replace, SeeBreaches, SeeVerdicts, Write};
     use super::*;
 
@@ -230,7 +228,7 @@ mod tests {
             fields = {{ order = {{ refers_to = 'orders' }}, cost = 'integer' }}
             rules.rule = '{rule}'"
         );
-        ActiveRulebook::new(Rulebook::parse(&text).expect(rule), text.into())
+        ActiveRulebook::parse(text).expect(rule)
     }
 
     fn all_but(path: &str) -> Grant {

@@ -280,18 +280,16 @@ impl<'a> Visible<'a> {
 
 #[cfg(test)]
 mod tests {
-    use consortium_rulebook::Rulebook;
-
     use super::*;
 
     #[test]
     fn a_hidden_value_stays_hidden_under_a_former_name_as_text_and_in_a_breach() {
         let text = "[spaces.orders]\nowner = 'alice'\nfields = { site = 'text', sum = 'integer' }";
-        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::parse(text).unwrap();
         let grant = toml::from_str("read = ['*']\nhide = ['orders.sum']").unwrap();
         let view = View::new(&grant, Right::Read, &rulebook, "orders").unwrap();
 
-        let mut row = Row::with_fields(Json::parse(br#"{"site":"A","sum":7,"former":7}"#).unwrap());
+        let mut row = Row::with_fields("orders/1", r#"{"site":"A","sum":7,"former":7}"#);
         assert_eq!(view.of(&row).object(), Json::parse(br#"{"site":"A"}"#));
         assert_eq!(view.of(&row).field("sum"), None);
 
@@ -321,7 +319,7 @@ mod tests {
             fields.site = { type = 'text', computed = 'order.site' }
             fields.cap = { type = 'integer', computed = 'order.gross' }
             fields.before = { type = 'integer', computed = 'order.billed' }";
-        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::parse(text).unwrap();
 
         for (hidden, space, visible) in [
             ("orders.net", "orders", "site"),

@@ -127,8 +127,6 @@ impl Desk {
 
 #[cfg(test)]
 mod tests {
-    use consortium_rulebook::Rulebook;
-
     use super::*;
 
     #[test]
@@ -139,10 +137,9 @@ mod tests {
             fields.status = { one_of = ["due", "paid"] }
             actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
         "#;
-        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::parse(text).unwrap();
         let pay = &rulebook.spaces()[0].actions[0];
-        let mut row = Row::with_fields(Json::parse(br#"{"status":"due"}"#).unwrap());
-        row.key = "bills/1".into();
+        let row = Row::with_fields("bills/1", r#"{"status":"due"}"#);
         let mut facts = Facts::of(pay, &row, &rulebook, 0).unwrap();
 
         let row = Row::in_breach("bills/1", r#"{"status":"due"}"#);

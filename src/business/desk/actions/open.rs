@@ -403,11 +403,8 @@ impl Counted {
 
 #[cfg(test)]
 mod tests {
-    use consortium_rulebook::Rulebook;
-
     use super::*;
     use crate::mirror::table::{KeyRange, Table};
-    use consortium_sheets::Json;
 
     const RULEBOOK: &str = r#"
         edition = 2
@@ -438,7 +435,7 @@ mod tests {
         /// Has orders with a limit of 10, each of which has ten bills of 1.
         fn with_bills(count: usize) -> Self {
             let mut office = Self {
-                rulebook: ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into()),
+                rulebook: ActiveRulebook::parse(RULEBOOK).unwrap(),
                 tables: ["orders", "bills"]
                     .map(|name| (name, Table::default()))
                     .into(),
@@ -453,8 +450,7 @@ mod tests {
         }
 
         fn write(&mut self, space: &str, number: usize, json: &str) {
-            let mut row = Row::with_fields(Json::parse(json.as_bytes()).unwrap());
-            row.key = format!("{space}/{number}").into();
+            let row = Row::with_fields(format!("{space}/{number}"), json);
             let table = self.tables.get_mut(space).unwrap();
             table.insert(Arc::new(row), usize::MAX);
         }

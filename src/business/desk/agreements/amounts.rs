@@ -12,7 +12,7 @@ use consortium_sheets::Json;
 
 use crate::decimal::Decimal;
 use crate::desk::Desk;
-use crate::problem::Problem;
+use crate::problem::{Problem, unless_refused};
 use crate::spaces::is_keyless;
 
 /// A partner chooses how many records its terms name, so beyond this two people must approve.
@@ -86,10 +86,8 @@ impl Desk {
         number: u64,
         field: &str,
     ) -> Result<Option<Decimal>, Problem> {
-        let entry = match self.version(key, number).await {
-            Ok(Some(entry)) => entry,
-            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-            Ok(None) | Err(_) => return Ok(None),
+        let Some(entry) = unless_refused(self.version(key, number).await)?.flatten() else {
+            return Ok(None);
         };
 
         if let Content::Value(value) = &entry.content {

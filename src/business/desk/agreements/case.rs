@@ -27,7 +27,7 @@ use crate::api::{AgreementState as State, Ending};
 use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, unless_refused};
 use crate::quotes::Quotes;
 use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
@@ -415,13 +415,8 @@ impl Desk {
         };
 
         for seen in &draft.erasable {
-            let is_hidden = match self.may_be_erased_since(seen, rulebook).await {
-                Ok(may_be_erased) => may_be_erased,
-                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-                // A key that the desk cannot read must not keep people from rejecting the draft.
-                Err(_) => true,
-            };
-            if is_hidden {
+            // A key that the desk cannot read must not keep people from rejecting the draft.
+            if unless_refused(self.may_be_erased_since(seen, rulebook).await)?.unwrap_or(true) {
                 case.opened = Err(ERASED.to_owned());
                 break;
             }

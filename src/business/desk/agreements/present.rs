@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use super::case::Case;
 use crate::desk::Desk;
 use crate::mirror::row::Row;
-use crate::problem::Problem;
+use crate::problem::{Problem, unless_refused};
 use crate::spaces::ActiveRulebook;
 
 pub(super) const READS_AT_ONCE: usize = 16;
@@ -86,12 +86,9 @@ impl Desk {
 
     /// Reads a record from the members, and returns `None` if it is missing or unreadable.
     pub(crate) async fn read_existing(&self, key: &[u8]) -> Result<Option<Entry>, Problem> {
-        match self.read_current(key).await {
-            Ok(entry) if entry.content != Content::Absent => Ok(Some(entry)),
-            Err(problem) if problem.code.is_inconclusive() => Err(problem),
-            // A key that the desk can never read must not keep people from rejecting the terms.
-            Ok(_) | Err(_) => Ok(None),
-        }
+        // A key that the desk can never read must not keep people from rejecting the terms.
+        let entry = unless_refused(self.read_current(key).await)?;
+        Ok(entry.filter(|entry| entry.content != Content::Absent))
     }
 
     async fn read_present(

@@ -31,7 +31,7 @@ use crate::access::caller::Caller;
 use crate::access::rights::Right;
 use crate::api::{self, ImportRow, NewReader, Removal, RowProblem, Verdict};
 use crate::desk::Desk;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, unless_refused};
 use crate::spaces::{ActiveRulebook, short_key, text_of};
 use crate::store::random;
 use crate::writes::journal::Failure;
@@ -287,16 +287,10 @@ impl Desk {
         }
 
         for batch in batches {
-            match derived_records(&self.entries, batch)
-                .await
-                .map_err(Problem::from)
-            {
-                Ok(records) => {
-                    values.extend(records.into_iter().map(|record| (record.key, record.json)))
-                }
-                Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-                // The trial has reported it.
-                Err(_) => {}
+            // The trial has reported a refusal.
+            let records = derived_records(&self.entries, batch).await;
+            for record in unless_refused(records.map_err(Problem::from))?.unwrap_or_default() {
+                values.insert(record.key, record.json);
             }
         }
         Ok(values)

@@ -19,7 +19,7 @@ use crate::api::Lack;
 use crate::mirror::row::Row;
 use crate::mirror::table::{KeyRange, Table};
 use crate::problem::{Code, Problem};
-use crate::spaces::{ActiveRulebook, whole_key};
+use crate::spaces::{ActiveRulebook, is_under, whole_key};
 
 /// The most filters, and the most words of a search. Each takes a pass over all rows.
 const TERMS_MAX: usize = 16;
@@ -108,8 +108,7 @@ impl<'a> Conditions<'a> {
     }
 
     pub(super) fn skips(&self, key: &Bytes) -> bool {
-        let nearest = self.skipped_prefixes.range::<Bytes, _>(..=key).next_back();
-        nearest.is_some_and(|prefix| key.starts_with(prefix))
+        is_under(&self.skipped_prefixes, key)
     }
 
     /// Returns whether every row in the range belongs to the list.

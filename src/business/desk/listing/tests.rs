@@ -5,13 +5,11 @@ use std::io::Cursor;
 use bytes::Bytes;
 use calamine::{Data, Reader, Xlsx};
 use consortium_client::entries::{Hidden, HiddenField};
-use consortium_rulebook::Rulebook;
-use consortium_sheets::{Json, ListColumn};
+use consortium_sheets::ListColumn;
 
 use super::column::time_of;
 use super::conditions::Verdict;
 use super::*;
-use crate::mirror::row::Body;
 use crate::mirror::section::Matches;
 use crate::spaces::short_key;
 
@@ -26,6 +24,14 @@ day = "date"
 sent = "time"
 remark = "text"
 "#;
+
+fn table_of(rows: impl IntoIterator<Item = Row>) -> Table {
+    let mut table = Table::default();
+    for row in rows {
+        table.insert(Arc::new(row), usize::MAX);
+    }
+    table
+}
 
 fn whole(rulebook: &ActiveRulebook) -> View<'_> {
     let grant = toml::from_str("read = ['*']").unwrap();
@@ -60,7 +66,7 @@ fn find<'a>(
 
 #[test]
 fn a_filter_compares_only_with_a_value_of_its_fields_type() {
-    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let rulebook = ActiveRulebook::parse(RULEBOOK).unwrap();
     let view = &whole(&rulebook);
     let cases = [
         ("status:eq:due", true),
@@ -89,22 +95,16 @@ fn a_filter_compares_only_with_a_value_of_its_fields_type() {
 /// Returns the rulebook with a private amount, and a table in which only bill 1 has a readable one.
 fn beside(other: Row) -> (ActiveRulebook, Table) {
     let text = format!("{RULEBOOK}net = {{ type = 'integer', readers = ['alice'] }}");
-    let rulebook = ActiveRulebook::new(Rulebook::parse(&text).unwrap(), text.into());
-    let fields = Json::parse(br#"{"status":"due","net":5}"#).unwrap();
-
-    let mut table = Table::default();
-    for row in [Row::new("bills/1".into(), Body::Fields(fields)), other] {
-        table.insert(Arc::new(row), usize::MAX);
-    }
-    (rulebook, table)
+    let rulebook = ActiveRulebook::parse(text).unwrap();
+    let readable = Row::with_fields("bills/1", r#"{"status":"due","net":5}"#);
+    (rulebook, table_of([readable, other]))
 }
 
 #[test]
 fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
     let paid = r#"{"status":"paid"}"#;
     let hiding = |reason| {
-        let fields = Json::parse(paid.as_bytes()).unwrap();
-        let mut row = Row::new("bills/7".into(), Body::Fields(fields));
+        let mut row = Row::with_fields("bills/7", paid);
         row.hidden_fields.push(HiddenField::new("net", reason));
         row
     };
@@ -148,14 +148,13 @@ fn a_sum_that_lacks_a_value_is_shown_only_as_a_partial_one() {
 
 #[test]
 fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
-    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let rulebook = ActiveRulebook::parse(RULEBOOK).unwrap();
     let view = &whole(&rulebook);
-    let mut table = Table::default();
-    for (key, remark) in [("1", "b"), ("10", "A"), ("2", "B"), ("3", "a"), ("B", "c")] {
-        let fields = Json::parse(format!(r#"{{"remark":"{remark}"}}"#).as_bytes());
-        let row = Row::new(format!("bills/{key}").into(), Body::Fields(fields.unwrap()));
-        table.insert(Arc::new(row), usize::MAX);
-    }
+    let remarks = [("1", "b"), ("10", "A"), ("2", "B"), ("3", "a"), ("B", "c")];
+    let table = table_of(remarks.map(|(key, remark)| {
+        let fields = format!(r#"{{"remark":"{remark}"}}"#);
+        Row::with_fields(format!("bills/{key}"), &fields)
+    }));
 
     for (filters, sort, offset, limit, keys) in [
         ("_key:eq:1", "", 0, 9, "1"),
@@ -178,20 +177,15 @@ fn ranges_and_sorted_pages_have_the_rows_that_a_scan_finds() {
 #[test]
 fn a_further_page_examines_only_the_sections_that_have_changed() {
     const ROWS: usize = 3000;
-    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let rulebook = ActiveRulebook::parse(RULEBOOK).unwrap();
     let view = &whole(&rulebook);
     let key = |number: usize| Bytes::from(format!("bills/{number:04}"));
     let remark = |number: usize| number * 7 % 10;
-    let mut table = Table::default();
-    for number in 0..ROWS {
+    let mut table = table_of((0..ROWS).map(|number| {
         let status = ["due", "paid", "paid"][number % 3];
-        let text = format!(r#"{{"status":"{status}","remark":"{}"}}"#, remark(number));
-        let fields = Json::parse(text.as_bytes()).unwrap();
-        table.insert(
-            Arc::new(Row::new(key(number), Body::Fields(fields))),
-            usize::MAX,
-        );
-    }
+        let fields = format!(r#"{{"status":"{status}","remark":"{}"}}"#, remark(number));
+        Row::with_fields(key(number), &fields)
+    }));
 
     let mut due = Vec::from_iter((0..ROWS).step_by(3));
     due.sort_by_key(|number| remark(*number));
@@ -246,10 +240,10 @@ fn a_further_page_examines_only_the_sections_that_have_changed() {
 
 #[test]
 fn a_filter_finds_old_times_whole_days_and_other_spellings() {
-    let rulebook = ActiveRulebook::new(Rulebook::parse(RULEBOOK).unwrap(), RULEBOOK.into());
+    let rulebook = ActiveRulebook::parse(RULEBOOK).unwrap();
     let view = &whole(&rulebook);
-    let fields = br#"{"sent":"1969-12-31T12:00:00Z","remark":"Mu\u0308ller"}"#;
-    let row = Row::with_fields(Json::parse(fields).unwrap());
+    let fields = r#"{"sent":"1969-12-31T12:00:00Z","remark":"Mu\u0308ller"}"#;
+    let row = Row::with_fields("bills/1", fields);
 
     for (filter, holds) in [
         ("sent:lt:1970-01-01T00:00:00Z", true),
@@ -293,16 +287,10 @@ items = { lines = { remark = "text", scan = "document" } }
 "#;
 
 fn labelled(records: &[(&str, &str)]) -> (ActiveRulebook, Table) {
-    let rulebook = ActiveRulebook::new(Rulebook::parse(LABELLED).unwrap(), LABELLED.into());
-    let mut table = Table::default();
-    for (key, fields) in records {
-        let body = Body::Fields(Json::parse(fields.as_bytes()).unwrap());
-        table.insert(
-            Arc::new(Row::new(format!("bills/{key}").into(), body)),
-            usize::MAX,
-        );
-    }
-    (rulebook, table)
+    let rulebook = ActiveRulebook::parse(LABELLED).unwrap();
+    let rows = records.iter();
+    let rows = rows.map(|(key, fields)| Row::with_fields(format!("bills/{key}"), fields));
+    (rulebook, table_of(rows))
 }
 
 #[test]

@@ -72,6 +72,10 @@ impl Item {
 }
 
 impl LocalCopy {
+    pub(crate) fn rows_count(&self) -> usize {
+        self.tables.values().map(Table::len).sum()
+    }
+
     /// Stores the records of `step`, and asks for the listings that it needs.
     pub(super) fn store(&mut self, step: &Step, bytes_max: usize) {
         step.store_in(&mut self.tables, bytes_max);

@@ -273,8 +273,6 @@ impl Mirror {
 
 #[cfg(test)]
 mod tests {
-    use consortium_rulebook::Rulebook;
-
     use super::*;
     use crate::mirror::copy::Item;
     use crate::mirror::row::{ABSENT, Body};
@@ -284,10 +282,7 @@ mod tests {
     fn copy() -> LocalCopy {
         let text = "spaces.a.owner = 'alice'\nspaces.b.owner = 'alice'";
         let mut copy = LocalCopy::default();
-        copy.rulebook = Arc::new(ActiveRulebook::new(
-            Rulebook::parse(text).unwrap(),
-            text.into(),
-        ));
+        copy.rulebook = Arc::new(ActiveRulebook::parse(text).unwrap());
         copy
     }
 

@@ -35,7 +35,6 @@ use consortium_client::unstable::amid_removal;
 use consortium_client::{Client, Page};
 use consortium_committee::Height;
 use consortium_records::Query;
-use consortium_rulebook::Rulebook;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
@@ -316,15 +315,9 @@ fn text_in(page: Page) -> Option<Bytes> {
 }
 
 pub(crate) fn rulebook_in(page: Page) -> Result<ActiveRulebook, Problem> {
-    let Some(text) = text_in(page) else {
-        return Ok(ActiveRulebook::default());
-    };
-
-    match Rulebook::parse(&String::from_utf8_lossy(&text)) {
-        Ok(rulebook) => Ok(ActiveRulebook::new(rulebook, text)),
-        Err(error) => Err(Code::Unavailable.because(format!(
-            "this release cannot read the rulebook, so upgrade the desk: {error}"
-        ))),
+    match text_in(page) {
+        Some(text) => ActiveRulebook::parse(text),
+        None => Ok(ActiveRulebook::default()),
     }
 }
 

@@ -110,10 +110,9 @@ pub(super) async fn keep_saving(desk: &Arc<Desk>) -> ! {
 
         // A reload may have dropped rows, which should not stay on the disk.
         let is_due = |copy: &LocalCopy| {
-            let rows_count: usize = copy.tables.values().map(Table::len).sum();
             let missed = copy.changes_count - saved_changes;
             copy.reloads_count != saved_reloads
-                || missed > rows_count as u64 / ROWS_PER_CHANGE
+                || missed > copy.rows_count() as u64 / ROWS_PER_CHANGE
                 || missed > 0 && began.elapsed() > AGE_MAX
         };
         mirror.until(is_due).await;

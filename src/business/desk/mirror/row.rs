@@ -84,8 +84,9 @@ impl Row {
     }
 
     #[cfg(test)]
-    pub(crate) fn with_fields(fields: Json) -> Self {
-        Self::new(Bytes::new(), Body::Fields(fields))
+    pub(crate) fn with_fields(key: impl Into<Bytes>, fields: &str) -> Self {
+        let fields = Json::parse(fields.as_bytes()).expect("the fields should be JSON");
+        Self::new(key.into(), Body::Fields(fields))
     }
 
     #[cfg(test)]
@@ -298,8 +299,7 @@ mod tests {
         "#;
         let rulebook = Rulebook::parse(text).expect("a valid rulebook");
         let space = rulebook.space_of(b"credits/9").expect("a space");
-        let fields = Json::parse(br#"{"amount":5,"contact":"Ada"}"#);
-        let mut erased = Row::with_fields(fields.expect("JSON"));
+        let mut erased = Row::with_fields("credits/9", r#"{"amount":5,"contact":"Ada"}"#);
         erased.note_erasure(space);
         assert!(!erased.is_trace_of_erasure());
 

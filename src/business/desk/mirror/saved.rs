@@ -222,7 +222,6 @@ impl TryFrom<SavedRow> for SharedRow {
 #[cfg(test)]
 mod tests {
     use consortium_crypto::SecretKey;
-    use consortium_rulebook::Rulebook;
 
     use super::*;
     use crate::api::RecordState;
@@ -243,7 +242,7 @@ mod tests {
     "#;
 
     fn rulebook(text: &str) -> ActiveRulebook {
-        ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.to_owned().into())
+        ActiveRulebook::parse(text.to_owned()).unwrap()
     }
 
     fn store(dir: &tempfile::TempDir, seed: u8) -> Store {
@@ -252,8 +251,7 @@ mod tests {
     }
 
     fn row(key: &str) -> Row {
-        let fields = Json::parse(br#"{"text":"a \"b\"","n":1.50}"#).unwrap();
-        Row::new(key.to_owned().into(), Body::Fields(fields))
+        Row::with_fields(key.to_owned(), r#"{"text":"a \"b\"","n":1.50}"#)
     }
 
     fn file_of(rows: impl IntoIterator<Item = Row>, store: &Store) -> Vec<u8> {

@@ -304,8 +304,6 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use consortium_rulebook::Rulebook;
-
     use super::*;
     use crate::access::rights::Right;
     use crate::access::view::View;
@@ -335,8 +333,7 @@ mod tests {
     fn a_full_table_leaves_out_only_the_rows_of_its_largest_writer() {
         let row = |writer: &str, number: usize| {
             let fields = format!(r#"{{"payee":"{writer}","number":{number}}}"#);
-            let mut row = Row::with_fields(Json::parse(fields.as_bytes()).unwrap());
-            row.key = format!("bills/{writer}/{number}").into();
+            let mut row = Row::with_fields(format!("bills/{writer}/{number}"), &fields);
             row.signers = vec![format!("{writer}/desk")];
             Arc::new(row)
         };
@@ -359,7 +356,7 @@ mod tests {
     #[test]
     fn the_sums_of_any_range_follow_all_changes() {
         let text = "[spaces.a]\nowner = 'alice'\nfields = { n = 'integer', secret = 'integer' }";
-        let rulebook = ActiveRulebook::new(Rulebook::parse(text).unwrap(), text.into());
+        let rulebook = ActiveRulebook::parse(text).unwrap();
         let grant = toml::from_str("read = ['*']\nhide = ['a.secret']").unwrap();
         let view = View::new(&grant, Right::Read, &rulebook, "a").unwrap();
         let key = |number: usize| Bytes::from(format!("a/{number:04}"));
@@ -385,8 +382,7 @@ mod tests {
         let mut model = BTreeMap::new();
         for value in 0..4000 {
             let number = value * 7 % 3000;
-            let fields = Json::parse(format!(r#"{{"n":{value},"secret":1}}"#).as_bytes());
-            let row = Row::new(key(number), Body::Fields(fields.unwrap()));
+            let row = Row::with_fields(key(number), &format!(r#"{{"n":{value},"secret":1}}"#));
             table.insert(Arc::new(row), usize::MAX);
             model.insert(number, value);
             if value % 500 == 0 {

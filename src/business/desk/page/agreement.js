@@ -19,7 +19,7 @@ import { isAway, onChange, readInbox, session } from "./session.js";
 import { shownTerms } from "./terms.js";
 
 /** @import { Content, Tone } from "../dom.js" */
-/** @import { Agreement, Attachment, Decided, Ending, Field, State } from "./types.js" */
+/** @import { Agreement, Attachment, Decided, Ending, State } from "./types.js" */
 
 /** @type {Record<State | Ending, [Tone, string]>} */
 export const STATES = {

@@ -32,7 +32,7 @@ use crate::access::rights::Right;
 use crate::actions::premises::Premises;
 use crate::api::{Change, Trial, Written};
 use crate::desk::Desk;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, unless_refused};
 use crate::spaces::ActiveRulebook;
 
 impl Desk {
@@ -86,10 +86,8 @@ impl Desk {
         };
 
         // If the figures cannot be computed, the verdict says why.
-        let mut all = match self.filled(&tried.terms, rulebook).await {
-            Err(problem) if problem.code.is_inconclusive() => return Err(problem),
-            all => all.unwrap_or_default(),
-        };
+        let all = unless_refused(self.filled(&tried.terms, rulebook).await)?;
+        let mut all = all.unwrap_or_default();
         let mut keys = Vec::new();
         let mut filled = Vec::new();
         for (given_key, change) in tried.keys.iter().zip(changes) {
