@@ -7,7 +7,7 @@ use consortium_crypto::Digest;
 use futures_util::{StreamExt, stream};
 
 use super::group_proof::Origin;
-use super::host::{promise, refusal};
+use super::host::promise;
 use super::readiness::refuse_if_removed;
 use super::{admission, answers};
 use crate::forgettable::QUESTIONS_MAX;

@@ -46,8 +46,8 @@ use consortium_replica::hosted::Job;
 use consortium_replica::ledger::Base;
 use consortium_replica::log_records::Name;
 use consortium_replica::{
-    Answer, Applied, Command, Consortium, Event, Execute, Executed, Execution, Ledger, Message,
-    Standing, Wanted,
+    Answer, Applied, Command, Consortium, Event, Execute, Execution, Ledger, Message, Standing,
+    Wanted,
 };
 use consortium_storage::{LogError, Position};
 
