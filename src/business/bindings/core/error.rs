@@ -186,7 +186,6 @@ impl From<ConfidentialError> for Error {
         let message = error.to_string();
         let (code, key) = match error {
             E::Client(error) => return error.into(),
-            E::Neighbours(_) => return Self::new("neighbours", "neighbours", &message),
             E::Invalid { .. } => return Self::invalid(message),
             E::NoSpace { key, .. } => ("no_space", Some(key)),
             E::Unreadable { key, .. } | E::Unnamed { key, .. } => {
