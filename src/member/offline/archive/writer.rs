@@ -580,8 +580,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Creates an object, and returns whether it was new. An existing object may have at most `most`
-    /// bytes and must pass `check`. Otherwise the inner error describes the difference.
+    /// Creates an object, and returns whether it was new. An existing object may have at most
+    /// `most` bytes and must pass `check`. Otherwise the inner error describes the difference.
     fn create(
         &self,
         name: &str,

@@ -4,7 +4,7 @@
 use consortium_blocks::receipts::{ReceiptTree, leaf_hash};
 use consortium_datadir::store::receipt_tiles::ReceiptTiles;
 use consortium_datadir::testing::open_redb;
-use consortium_storage::Batch;
+use consortium_storage::{Batch, Direction};
 use tempfile::TempDir;
 
 use super::*;
