@@ -21,7 +21,6 @@ use consortium_storage::{Batch, Position, Tables, Tapped};
 
 use super::{empty_block, first_number};
 use crate::replica::write_behind::WriteBehind;
-use crate::testing::resume;
 use crate::threads::messages::{TableNote, ToReplica};
 use crate::threads::wakeup;
 
