@@ -14,7 +14,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::destination::{keyless_schema, put, schema};
+use super::destination::{keyless_schema, put};
 use super::postgres::run;
 use super::{Rig, assert_says, destination_of, servers};
 
