@@ -396,8 +396,7 @@ def read_agreement(id: bytes, body: bytes, proof: dict[str, Any], now: datetime)
     state = "expired" if STATES[recorded] == "open" and now >= deadline else STATES[recorded]
     closed_by = read_stamp(r) if r.flag() else None
     parties = {r.part().decode(): read_stamp(r) if r.flag() else None for _ in range(r.u(8))}
-    transaction = terms.transaction_of(terms.agreed(r))
+    transaction = terms.agreed(r)
     r.end()
-    assert transaction is not None
     answers = closed_by, parties, transaction, transaction.to_bytes()
     return Agreement(id.hex(), state, proposer, deadline, *answers, proof)

@@ -13,14 +13,15 @@ from .answers import Agreement, Provenance
 from .crypto import plain_digest
 from .encoding import Reader, Text, raw
 from .errors import ProofError, need
-from .operations import STAND_IN, read_operation
 from .proof_file import HEX, pick
 from .records import Entry, stand_in
 from .results import Result
+from .terms import transaction_of
 
 OPENING, FIELD, END = b"{\n", b'  "attachment": "', b'",\n'
 BYTES_MAX, PIECES_MAX, COLUMNS_MAX = 16 << 20, 4096, 1600
 SALT_BYTES = 32
+STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
 TEXT, BINARY, OMITTED = 0, 1, 2
 HEAD = re.compile(
     rb'\{"":\{"id":(0|[1-9]\d{0,19}),"pieces":([1-9]\d{0,3}),"digest":"([0-9a-f]{64})"\}\}'
@@ -56,13 +57,8 @@ def detach(given: dict[str, Any] | Text) -> tuple[dict[str, Any] | Text, bytes |
 
 def written_by(result: Result, application: str) -> Iterator[tuple[bytes, bytes | None]]:
     """Yields the keys and values that a transaction has written, unless it is an agreement's."""
-    operation = read_operation(result.operation, application) if result.code == 0 else None
-    if operation is not None:
-        for change in operation["transact"]["do"] if "transact" in operation else [operation]:
-            if "put" in change:
-                yield change["put"]["key"], change["put"]["value"]
-            elif "cas" in change:
-                yield change["cas"]["key"], change["cas"]["new"]
+    if result.code == 0 and (transaction := transaction_of(result.operation, application)):
+        yield from ((it.key, it.value) for it in transaction.changes)
 
 
 def listed_in(items: Iterable[object]) -> Iterator[tuple[bytes, bytes | None]]:

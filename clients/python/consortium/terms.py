@@ -1,6 +1,6 @@
-"""Decodes the rule sets and the transactions that the rows of a proof contain.
+"""Decodes the rule sets and the transactions that a proof contains.
 
-They exist from format 3 of a ledger. docs/reference/records.md specifies their bytes.
+docs/reference/records.md specifies their bytes.
 """
 
 from dataclasses import dataclass
@@ -9,12 +9,8 @@ from typing import NamedTuple
 from .disclosure import HIDDEN, VISIBLE
 from .encoding import Reader, part, u
 from .errors import ProofError, need
-from .operations import (
-    TRANSACT,
-    Operation,
-    read_operation,
-)
 
+PUT, CAS, TRANSACT = 1, 4, 0x10
 SIGNATURE_BYTES = 64
 LANGUAGE = 1
 GRANT_BYTES, READING_KEY_BYTES = 112, 37
@@ -70,28 +66,48 @@ def read_hides_names(r: Reader) -> bool:
     return names == HIDDEN
 
 
-def agreed(r: Reader) -> Operation:
-    """Reads a part that contains a whole `transact` operation."""
-    operation = read_operation(r.part(), "records")
-    if not operation or "transact" not in operation:
-        raise ProofError("the transaction of an agreement is malformed")
-    return operation
+def read_condition(r: Reader) -> Step:
+    key, kind = r.part(), r.u(8)
+    need(kind <= 2, "a condition is of an unknown kind")
+    if kind == 2:
+        return Step(key, version=r.u(64))
+    return Step(key, r.part() if kind == 1 else None)
 
 
-def transaction_of(operation: Operation | None) -> Transaction | None:
-    """Returns the conditions and changes of an operation, or None if it is not a write."""
-    [(name, fields)] = (operation or {"": {}}).items()
-    if name in ("put", "del"):
-        return Transaction((), (Step(**fields),))
-    if name == "cas":
-        return Transaction(
-            (Step(fields["key"], fields["old"]),), (Step(fields["key"], fields["new"]),)
-        )
-    if name in ("propose", "accept"):
-        fields = fields["transact"]
-    elif name != "transact":
+def read_step(r: Reader) -> Step:
+    return Step(r.part(), r.part() if r.flag() else None)
+
+
+def read_transaction(r: Reader) -> Transaction:
+    conditions = tuple(read_condition(r) for _ in range(r.u(16)))
+    changes = tuple(read_step(r) for _ in range(r.u(16)))
+    return Transaction(conditions, changes)
+
+
+def transaction_of(operation: bytes, application: str) -> Transaction | None:
+    """Decodes a put, a cas or a transact. Returns None for other and for malformed operations."""
+    r = Reader(operation)
+    try:
+        tag = r.u(8)
+        if tag == PUT and application in ("kv", "records"):
+            transaction = Transaction((), (Step(r.part(), r.part()),))
+        elif tag == CAS and application in ("kv", "records"):
+            old = read_step(r)
+            transaction = Transaction((old,), (Step(old.key, r.part()),))
+        elif tag == TRANSACT and application == "records":
+            transaction = read_transaction(r)
+        else:
+            return None
+        r.end()
+    except ProofError:
         return None
-    lists = fields.get("if", []), fields["do"]
-    return Transaction(
-        *(tuple(Step(**it) for step in each for it in step.values()) for each in lists)
-    )
+    return transaction
+
+
+def agreed(r: Reader) -> Transaction:
+    """Reads a part that contains a whole `transact` operation."""
+    operation = r.part()
+    transaction = transaction_of(operation, "records")
+    if transaction is None or operation[0] != TRANSACT:
+        raise ProofError("the transaction of an agreement is malformed")
+    return transaction

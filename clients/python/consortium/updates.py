@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from .disclosure import KEY_BYTES_MAX
 from .encoding import Reader
 from .errors import need
-from .operations import read_transaction
-from .terms import Step, Transaction, transaction_of
+from .terms import Step, Transaction, read_transaction
 
 PLACEHOLDER_KEY = b"_update/upgrade-the-client-to-read-it"
 TITLE = b"_title/"
@@ -38,8 +37,7 @@ class Update:
 
 def read_update(data: bytes) -> Update:
     r = Reader(data)
-    transaction = transaction_of({"transact": read_transaction(r)})
-    assert transaction is not None
+    transaction = read_transaction(r)
     sets = tuple(read_set(r) for _ in range(r.u(16)))
     r.end()
     return Update(transaction, sets)

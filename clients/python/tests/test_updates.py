@@ -8,7 +8,6 @@ from typing import Any
 
 from consortium import updates
 from consortium.encoding import Reader
-from consortium.operations import read_names
 
 
 def vectors(section: str) -> Any:
@@ -30,6 +29,7 @@ class Vectors(unittest.TestCase):
 
             r = Reader(bytes.fromhex(vector["bytes"])[1:])
             if name == "propose":
-                read_names(r)
+                for _ in range(r.u(8)):
+                    r.part()  # The name of a party.
             r.take({"propose": 4, "accept": 32, "update": 0}[name])
             self.assertEqual(updates.read_update(r.part()).sets, sets)
