@@ -11,6 +11,19 @@ use rustls::version::{TLS12, TLS13};
 use super::*;
 
 #[test]
+fn a_certificate_gives_a_member_without_settings_the_safe_ones() {
+    let place = Place::new();
+    found_alice(&place);
+    fs::remove_file(place.path(DIR).join("member.toml")).expect("the settings");
+
+    run(&place, "certificate create");
+    let settings = read(&place, "member.toml");
+    for line in ["api_open = false", "api_hosts = []", "\"api.key\""] {
+        assert!(settings.contains(line), "{settings}");
+    }
+}
+
+#[test]
 fn bad_input_is_rejected_with_its_cause() {
     let place = Place::new();
     found_alice(&place);

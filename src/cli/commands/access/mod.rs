@@ -396,6 +396,9 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     }
 
     if !is_set {
+        if !member_dir::has_started(dir) {
+            member_dir::settings_of_new_member(dir)?;
+        }
         let files = [("api_certificate", CERTIFICATE_FILE), ("api_key", KEY_FILE)];
         let text = Config::text_with(dir, &files)?;
         replace_with_mode(&dir.join(CONFIG_FILE), &text, 0o644)?;

@@ -203,14 +203,7 @@ pub fn set_aside(path: &Path) -> io::Result<Option<PathBuf>> {
 /// key. For example, a member that left earlier has erased its key.
 pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
     install_genesis(dir, genesis)?;
-
-    let mut settings = Config::load(dir)?;
-    if !has_settings(dir) {
-        settings.api_hosts.get_or_insert_default();
-        settings.api_open.get_or_insert(false);
-        settings.api_ledger_keys = true;
-        write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
-    }
+    let settings = settings_of_new_member(dir)?;
 
     if keys::held(dir)?.iter().all(Option::is_none) {
         let store = Store::read_id(&dir.join(&settings.data)).ok();
@@ -218,6 +211,19 @@ pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
     }
 
     Ok(())
+}
+
+/// Returns the settings in `dir`, and creates their file if there is none. Call it before any other
+/// change of a new member's settings, because a file without the API's restrictions only warns.
+pub fn settings_of_new_member(dir: &Path) -> Result<Config, DirError> {
+    let mut settings = Config::load(dir)?;
+    if !has_settings(dir) {
+        settings.api_hosts.get_or_insert_default();
+        settings.api_open.get_or_insert(false);
+        settings.api_ledger_keys = true;
+        write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
+    }
+    Ok(settings)
 }
 
 /// Returns the path of the genesis file of the member in `dir`.
@@ -285,7 +291,7 @@ pub fn is_from_backup(dir: &Path) -> bool {
 /// Installs the `genesis` file of a new ledger in the directory of one of its founders. Settings
 /// from a backup may describe the member's place in an earlier ledger, so those are reset.
 pub fn prepare_to_found(dir: &Path, genesis: &Path) -> Result<(), DirError> {
-    let mut config = Config::load(dir)?;
+    let mut config = settings_of_new_member(dir)?;
     if config.observer || config.pin.is_some() {
         config.observer = false;
         config.pin = None;
