@@ -405,6 +405,7 @@ test("numbers and dates are read and shown exactly in each locale", async () => 
     ["de-DE", "12.50", "", null],
     ["de-DE", "5%", "%", "5 %"],
     ["fr-FR", "1\u202f250,5", "EUR", "1 250,5 €"],
+    ["fr-FR", "1.250", "EUR", null],
     ["en-IN", "12,34,567.5", "INR", "₹12,34,567.5"],
     ["en-GB", "03/04/2027", "date", "3 Apr 2027"],
     ["en-GB", "3 Oct 2026", "date", "3 Oct 2026"],

@@ -104,6 +104,10 @@ export function readAmount(typed, { unit = "" }) {
     .replace(/^ *[-+]?/, "")
     .trim()
     .split(decimal);
+  // French separates thousands with a space, so `1.250` may as well have a decimal point.
+  const isAmbiguous = /^\d+[.,]\d{3}$/.test(grouped) && !grouped.includes(group) && !fraction;
+  if (isAmbiguous) return undefined;
+
   const whole = grouped.replace(GROUP_SEPARATORS, " ").replaceAll(group, " ");
   const isNumber = WHOLE.test(whole) && /^\d*$/.test(fraction) && rest.length === 0;
   if (!isNumber || whole + fraction === "") return undefined;
