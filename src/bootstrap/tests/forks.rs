@@ -169,6 +169,7 @@ fn steps_that_do_not_hold_are_refused_and_their_sender_named() {
                 .all(|who| !banned(newcomer).contains(&who))
         );
     }
+    assert_eq!(caught, [true; 5]);
 }
 
 #[test]
