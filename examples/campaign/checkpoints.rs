@@ -380,7 +380,7 @@ fn until(what: &str, mut look: impl FnMut() -> bool) {
 }
 
 /// Returns the file name of the newest checkpoint in a member's directory.
-pub(crate) fn checkpoint(dir: &Path) -> Option<String> {
+fn checkpoint(dir: &Path) -> Option<String> {
     let entries = fs::read_dir(dir.join("data/snapshots")).ok()?.flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.ends_with(".checkpoint")).max()
@@ -404,7 +404,7 @@ fn snapshot_bytes(members: &Members, number: usize) -> Option<u64> {
     )
 }
 
-pub(crate) fn first_log_file(dir: &Path) -> u64 {
+fn first_log_file(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir.join("data/log"))
         .into_iter()
         .flatten()

@@ -16,7 +16,6 @@
 //! cargo run --release --example campaign -- syncs --last 20 --error EIO
 //! cargo run --release --example campaign -- views --most 10
 //! cargo run --release --example campaign -- checkpoints --mib 1024 --kills 10
-//! cargo run --release --example campaign -- restart --blocks 1000000   # root for cold starts
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # the previous release
 //! cargo run --release --example campaign -- upgrade --old FILE         # the previous release
@@ -24,23 +23,14 @@
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- large --members 100
 //! cargo run --release --example campaign -- links --most 100
-//! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- clients                    # Node.js, cryptography
-//! cargo run --release --example campaign -- desk                       # PostgreSQL
-//! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- ages --members 1
-//! cargo run --release --example campaign -- records
-//! cargo run --release --example campaign -- rules
-//! cargo run --release --example campaign -- private-fields
-//! cargo run --release --example campaign -- export
-//! cargo run --release --example campaign -- restore --mib 5120 --history-mib 0
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL
 //! cargo run --release --example campaign -- table-migrations           # PostgreSQL, Django
-//! cargo run --release --example campaign -- outbox kills --faults 200  # PostgreSQL
-//! cargo run --release --example campaign -- outbox figures             # PostgreSQL
+//! cargo run --release --example campaign -- outbox --faults 200        # PostgreSQL
 //! ```
 
 use std::num::NonZeroU32;
@@ -54,27 +44,18 @@ use members::Members;
 use serde_json::{Value, json};
 
 mod ages;
-mod bench;
 mod checkpoints;
-mod export;
 mod failover;
 mod full;
 mod growth;
-mod import;
 mod kills;
 mod large;
 mod links;
 mod neighbours;
 mod overlay;
-mod pieces;
 mod power;
-mod private_fields;
 mod python;
-mod records;
 mod relay;
-mod restart;
-mod restore;
-mod rules;
 mod snapshot_cost;
 mod steady;
 mod syncs;
@@ -148,8 +129,6 @@ enum Campaign {
     Views(views::Words),
     /// Measure checkpoints of a large state, and bootstrap a wiped member from one
     Checkpoints(checkpoints::Words),
-    /// Measure startup with a long history, after a clean stop or a crash, with and without pruning
-    Restart(restart::Words),
     /// Overwrite a state of fixed size, and check that disk usage stays constant
     Steady(steady::Words),
     /// Run the previous release and this one in the same committee
@@ -160,11 +139,9 @@ enum Campaign {
     Life(python::Arguments),
     /// Measure the real clients, also with distant members and beside a flood
     Clients(python::Arguments),
-    /// Measure a desk's writes, lists and restarts, beside another release and PostgreSQL
-    Desk(python::Arguments),
     #[command(hide = true)]
     Relay(relay::Arguments),
-    /// Check that requests from SQL execute once through faults, or measure them and the copies
+    /// Check that requests from SQL execute once through faults
     Outbox(python::Arguments),
     /// Run many observers on an overlay with packet loss, and then kill a third of them
     Overlay(overlay::Words),
@@ -172,26 +149,10 @@ enum Campaign {
     Large(large::Words),
     /// Grow a ledger with a sampled committee, and count the links of each member
     Links(links::Arguments),
-    /// Benchmark the ledger against etcd, and print a Markdown table
-    Bench(bench::Arguments),
-    /// Time each step of a member's hot path separately, and print a Markdown table
-    Pieces,
     /// Compare memory use, startup time and latency with a short and a long history
     Growth(growth::Words),
     /// Write ten times the ledger's capacity while closing the books, and check for wear
     Ages(ages::Arguments),
-    /// Compare `records` with `kv`, and measure reads and memory use with a million entries
-    Records(records::Words),
-    /// Measure what rules and confidential spaces add to the processor time of a write
-    Rules(rules::Arguments),
-    /// Compare a write of a private field with a confidential put, and trade with every member
-    PrivateFields(private_fields::Arguments),
-    /// Measure the memory that `list`, `history` and `tail` need, from a member and an archive
-    Export(export::Arguments),
-    /// Compare the time of `import` with that of `submit -`, and measure its memory
-    Import(import::Arguments),
-    /// Measure the memory and time of `restore`, `verify` and a successor with a large state
-    Restore(restore::Arguments),
     /// Compare `share` and `apply` with PostgreSQL's own replication and with `pg_dump`
     Tables(tables::Words),
     /// Kill `share`, `apply`, members and both databases at random under load
@@ -224,38 +185,24 @@ fn main() -> ExitCode {
         Campaign::Syncs(words) => syncs::run(&plan, &words),
         Campaign::Views(words) => views::run(&plan, &words),
         Campaign::Checkpoints(words) => checkpoints::run(&plan, &words),
-        Campaign::Restart(words) => restart::run(&plan, &words),
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Life(arguments) => return python::run("life", &plan, &arguments),
         Campaign::Clients(arguments) => return python::run("clients", &plan, &arguments),
-        Campaign::Desk(arguments) => return python::run("desk", &plan, &arguments),
         Campaign::Relay(arguments) => return relay::run(&arguments),
         Campaign::Outbox(arguments) => return python::run("outbox", &plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
         Campaign::Links(arguments) => Ok(links::run(&plan, &arguments)),
-        Campaign::Bench(arguments) => bench::run(&plan, &arguments).map(Value::String),
-        Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
         Campaign::Ages(arguments) => Ok(ages::run(&plan, &arguments)),
-        Campaign::Records(words) => Ok(records::run(&plan, &words)),
-        Campaign::Rules(arguments) => Ok(rules::run(&plan, &arguments)),
-        Campaign::PrivateFields(arguments) => Ok(private_fields::run(&plan, &arguments)),
-        Campaign::Export(arguments) => Ok(export::run(&plan, &arguments)),
-        Campaign::Import(arguments) => Ok(import::run(&plan, &arguments)),
-        Campaign::Restore(arguments) => Ok(restore::run(&plan, &arguments)),
         Campaign::Tables(words) => tables::figures(&plan, &words),
         Campaign::TableKills(words) => tables::kills(&plan, &words),
         Campaign::TableChanges(arguments) => table_changes::campaign(&plan, &arguments),
         Campaign::TableMigrations(arguments) => table_migrations::campaign(&plan, &arguments),
     };
     match report {
-        Ok(Value::String(text)) => {
-            println!("{text}");
-            ExitCode::SUCCESS
-        }
         Ok(report) => {
             println!("{report:#}");
             ExitCode::from(u8::from(report["violations"] != json!([])))

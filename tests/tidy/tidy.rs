@@ -181,7 +181,6 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/consensus/honeybadger/backing.rs",
         "items that the host submitted to that engine",
     ),
-    ("examples/campaign/pieces.rs", "groups, to time it"),
     (
         "src/member/net/tls.rs",
         "certificates of transport connections",

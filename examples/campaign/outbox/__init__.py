@@ -1,1 +1,1 @@
-"""Tests and measures `apply --spaces --outbox` from outside, as `docs/use/sql.md` describes it."""
+"""Tests `apply --spaces --outbox` from outside, as `docs/use/sql.md` describes it."""

@@ -1,4 +1,4 @@
-"""Runs one of the two campaigns, and prints its report as JSON."""
+"""Runs the campaign, and prints its report as JSON."""
 
 import argparse
 import json
@@ -12,22 +12,16 @@ from pathlib import Path
 
 from life.machines import Site
 
-from .figures import Figures
 from .kills import Kills
 from .ledger import Ledger
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser("campaign outbox")
-    parser.add_argument("--program", type=Path, required=True, help="the program to test")
-    parser.set_defaults(seed=1)
-    campaigns = parser.add_subparsers(dest="campaign", required=True)
-    add = campaigns.add_parser("kills", help="check that each request executes once").add_argument
+    add = parser.add_argument
+    add("--program", type=Path, required=True, help="the program to test")
     add("--faults", type=int, default=200, help="the number of kills and failovers (default: 200)")
     add("--seed", type=int, default=1, help="the seed of all choices (default: 1)")
-    add = campaigns.add_parser("figures", help="measure speed and memory").add_argument
-    size = "the number of requests and rows (default: 100000). Memory is measured at ten times that"
-    add("--size", type=int, default=100_000, help=size)
     return parser.parse_args()
 
 
@@ -38,8 +32,7 @@ def main() -> int:
     site = Site(Path(tempfile.mkdtemp(prefix="outbox-")), given.seed)
     print(f"outbox: in {site.root}", file=sys.stderr)
     ledger = Ledger(site, given.program.absolute())
-    is_kills = given.campaign == "kills"
-    campaign = Kills(ledger, given.faults) if is_kills else Figures(ledger, given.size)
+    campaign = Kills(ledger, given.faults)
     try:
         violations = campaign.run()
     except (Exception, KeyboardInterrupt) as error:
@@ -50,10 +43,8 @@ def main() -> int:
         site.close()
     if not violations:
         shutil.rmtree(site.root)
-    name = f"outbox {given.campaign}"
-    print(
-        json.dumps({"campaign": name, "facts": campaign.facts, "violations": violations}, indent=2)
-    )
+    report = {"campaign": "outbox", "facts": campaign.facts, "violations": violations}
+    print(json.dumps(report, indent=2))
     return 1 if violations else 0
 
 
