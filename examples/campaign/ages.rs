@@ -24,8 +24,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use super::checkpoints::{amend, du};
 use super::members::Members;
+use super::steady::{amend, du};
 use super::{Plan, temporary_dir};
 
 #[derive(Args)]

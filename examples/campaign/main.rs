@@ -15,7 +15,6 @@
 //! cargo run --release --example campaign -- syncs --last 60            # strace
 //! cargo run --release --example campaign -- syncs --last 20 --error EIO
 //! cargo run --release --example campaign -- views --most 10
-//! cargo run --release --example campaign -- checkpoints --mib 1024 --kills 10
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # the previous release
 //! cargo run --release --example campaign -- upgrade --old FILE         # the previous release
@@ -44,7 +43,6 @@ use members::Members;
 use serde_json::{Value, json};
 
 mod ages;
-mod checkpoints;
 mod failover;
 mod full;
 mod growth;
@@ -127,8 +125,6 @@ enum Campaign {
     Syncs(syncs::Words),
     /// Grow and shrink the membership while the views rotate
     Views(views::Words),
-    /// Measure checkpoints of a large state, and bootstrap a wiped member from one
-    Checkpoints(checkpoints::Words),
     /// Overwrite a state of fixed size, and check that disk usage stays constant
     Steady(steady::Words),
     /// Run the previous release and this one in the same committee
@@ -184,7 +180,6 @@ fn main() -> ExitCode {
         Campaign::Power(words) => power::run(&plan, &words),
         Campaign::Syncs(words) => syncs::run(&plan, &words),
         Campaign::Views(words) => views::run(&plan, &words),
-        Campaign::Checkpoints(words) => checkpoints::run(&plan, &words),
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),

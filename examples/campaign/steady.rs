@@ -19,7 +19,6 @@ use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
-use super::checkpoints::{amend, du};
 use super::members::Members;
 use super::{Lacking, Plan, temporary_dir};
 
@@ -199,4 +198,29 @@ fn load(genesis: &Path, doors: &[String], words: &Words, ends: &AtomicBool) {
         };
         futures_util::future::join_all((0..words.lanes).map(lane)).await;
     });
+}
+
+/// Changes the parameters in every copy of the genesis file. The ledger must not have started yet.
+pub(crate) fn amend(members: &Members, change: impl FnOnce(&mut Value)) {
+    let path = members.genesis();
+    let text = fs::read_to_string(&path).expect("a genesis file");
+    let mut document: Value = serde_json::from_str(&text).expect("JSON");
+    change(&mut document["parameters"]);
+    let copies = (0..members.count()).map(|number| members.at(number).dir.join("genesis.json"));
+    let copies = copies.filter(|path| path.exists());
+    for path in copies.chain([path]) {
+        fs::write(path, document.to_string()).expect("written");
+    }
+}
+
+/// Returns the disk usage of a directory in bytes.
+pub(crate) fn du(dir: &Path) -> u64 {
+    use std::os::unix::fs::MetadataExt;
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(meta) if meta.is_dir() => du(&entry.path()),
+        Ok(meta) => meta.blocks() * 512,
+        Err(_) => 0,
+    });
+    sizes.sum()
 }

@@ -37,14 +37,6 @@ pub(crate) struct Size {
     pub(crate) per_second: Option<NonZeroU32>,
 }
 
-/// The rate and latency of the acknowledged puts in a period.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
-    pub(crate) per_second: f64,
-    pub(crate) p50_ms: f64,
-    pub(crate) p99_ms: f64,
-}
-
 /// Clients that run until they are told to finish.
 pub(crate) struct Load {
     shared: Arc<Shared>,
@@ -108,36 +100,6 @@ impl Load {
             !ended.timed_out(),
             "{lacking} of {more} responses did not arrive"
         );
-    }
-
-    /// Measures the puts that were acknowledged since `from`.
-    pub(crate) fn pace_since(&self, from: Instant) -> Pace {
-        self.pace_in(&[(from, Instant::now())])
-    }
-
-    /// Measures the puts that were acknowledged in any of `spans`.
-    pub(crate) fn pace_in(&self, spans: &[(Instant, Instant)]) -> Pace {
-        let since = |at: Instant| at.duration_since(self.shared.began).as_micros() as u64;
-        let spans = spans.iter().map(|(from, to)| since(*from)..since(*to));
-        let spans: Vec<_> = spans.collect();
-        let seen = self.shared.seen();
-        let acknowledged = seen.history.puts.iter().filter_map(|put| {
-            let acknowledged = put.acknowledged?.at_us;
-            let is_in = spans.iter().any(|span| span.contains(&acknowledged));
-            is_in.then(|| acknowledged - put.sent_us)
-        });
-        let mut took: Vec<u64> = acknowledged.collect();
-        took.sort_unstable();
-        let at = |percent: usize| match took.len() {
-            0 => f64::NAN,
-            count => took[(count * percent / 100).min(count - 1)] as f64 / 1e3,
-        };
-        let all_us: u64 = spans.iter().map(|span| span.end - span.start).sum();
-        Pace {
-            per_second: took.len() as f64 * 1e6 / all_us as f64,
-            p50_ms: at(50),
-            p99_ms: at(99),
-        }
     }
 
     /// Waits for the requests in flight, stops the clients, and returns their history.

@@ -78,7 +78,6 @@ mod excerpt;
 mod history;
 #[path = "../support/judge.rs"]
 mod judge;
-#[expect(dead_code, reason = "the campaigns use the rest")]
 #[path = "../support/load.rs"]
 mod load;
 #[expect(dead_code, reason = "the campaigns use the rest")]
