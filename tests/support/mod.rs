@@ -154,6 +154,16 @@ impl Place {
         fs::write(&path, settings.replace("api_ledger_keys = true", "")).expect("written");
     }
 
+    /// Returns the URLs of the members that `dev` runs in `ledger`.
+    pub(crate) fn urls(&self) -> Vec<String> {
+        let text = fs::read_to_string(self.path("ledger/cluster.json")).expect("a ledger");
+        let cluster: Value = serde_json::from_str(&text).expect("JSON");
+        let members = cluster["members"].as_array().expect("a list").iter();
+        members
+            .map(|member| member["api"].as_str().expect("a URL").to_owned())
+            .collect()
+    }
+
     /// Returns the host and port of the API of the member in `dir`.
     pub(crate) fn api_address(&self, dir: &str) -> String {
         // Reading the file is much cheaper than `config print`.
@@ -436,16 +446,6 @@ impl Load {
         let clients = (0..clients).map(start).collect();
         let results = Vec::new();
         Self { clients, results }
-    }
-
-    /// Waits until the first client has printed `count` more results.
-    pub(crate) fn wait_for(&mut self, count: usize) {
-        let (_, lines) = self.clients.first_mut().expect("a client");
-        for line in lines.lines().take(count) {
-            let line = line.expect("text");
-            self.results
-                .push(serde_json::from_str(&line).expect("JSON"));
-        }
     }
 
     /// Waits until every client has exited successfully, and returns all results.

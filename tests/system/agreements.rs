@@ -7,7 +7,6 @@ use std::time::Duration;
 use consortium::api::EventFilter;
 use consortium::application::records::{Agreement, Condition, Proposal, Transaction};
 use consortium::blocks::Genesis;
-use consortium::client::confidential::Keyring;
 use consortium::client::{
     AgreementEvent, AgreementStep, Api, Client, HttpTransport, Members, Options, TrustRoot,
 };
@@ -273,7 +272,7 @@ async fn rust_client(place: &Place) {
             .map(api),
     );
     let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
-    let [alice, bob, carol] = ["alice", "bob", "carol"].map(|name| {
+    let [alice, bob] = ["alice", "bob"].map(|name| {
         let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
         let (doors, secret) = (
             Arc::new(HttpTransport(apis.clone())),
@@ -318,47 +317,6 @@ async fn rust_client(place: &Place) {
     };
     assert_eq!((proposer, transaction), (alice.public(), order));
     assert_eq!(signers, ["alice", "bob"]);
-    rust_keyrings([alice, bob, carol]).await;
-}
-
-/// Agrees on a value in the space that [`confidential`] has created, which Carol cannot read.
-async fn rust_keyrings(clients: [Client; 3]) {
-    let [alice, bob, carol] = clients.map(|client| Keyring::new(&client, None));
-    let key = "_private/alice/deals/19";
-    let deal = Transaction::default().put(key, "price-90");
-    let parties = ["bob", "carol"].map(|name| name.parse().expect("a name"));
-    let mut agreements = Vec::new();
-    for party in parties {
-        let proposal = Proposal::new([party].into(), 3600, deal.clone());
-        let result = alice.propose(proposal).await.expect("it executes").result;
-        let id = result.expect("a result").value.parse().expect("an id");
-        agreements.push(agreement_of(alice.client(), id).await);
-    }
-    let (with_bob, with_carol) = (&agreements[0], &agreements[1]);
-    let stored = format!("{:?}", with_bob.transaction);
-    assert!(
-        !stored.contains("price-90") && !stored.contains(key),
-        "{stored}"
-    );
-    let (sealed, proposer) = (&with_bob.transaction, &with_bob.proposer.client);
-    let opened = bob.open_transaction(sealed, proposer).await;
-    let deal = deal.only_if(key, Condition::Version(0));
-    assert_eq!(opened.expect("Bob is a reader"), deal);
-
-    let blind = bob
-        .client()
-        .accept(with_bob)
-        .await
-        .expect_err("it is sealed");
-    assert!(blind.to_string().contains("Keyring::accept"), "{blind}");
-    let outsider = carol.accept(with_carol).await.expect_err("no reader");
-    assert!(outsider.to_string().contains("not a reader"), "{outsider}");
-
-    bob.accept(with_bob).await.expect("it executes");
-    let version = bob.get(key.as_bytes()).await.expect("it opens");
-    let version = version.expect("it was written");
-    assert_eq!(version.value.as_deref(), Some(&b"price-90"[..]));
-    assert_eq!(version.signer.as_deref(), Some("alice,bob"));
 }
 
 /// Returns an agreement as soon as a member proves it.

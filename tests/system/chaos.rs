@@ -97,25 +97,6 @@ fn a_killed_or_paused_leader_is_replaced_and_catches_up() {
 }
 
 #[test]
-#[ignore = "long: a leader that was killed or paused also catches up as a follower"]
-fn a_killed_or_paused_follower_catches_up() {
-    let mut run = Run::start();
-    let follower = (run.members.leader() + 1) % MEMBERS;
-    run.members.kill(follower);
-    run.goes_on();
-    run.members.start(follower);
-    run.goes_on();
-
-    run.until_ready(follower);
-    let follower = (run.members.leader() + 2) % MEMBERS;
-    run.members.pause(follower);
-    run.goes_on();
-    run.members.resume(follower);
-    run.goes_on();
-    run.finish();
-}
-
-#[test]
 fn all_members_killed_at_once_go_on_with_what_was_acknowledged() {
     let mut run = Run::start();
     for _ in 0..tiered(1, 3) {

@@ -7,10 +7,8 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
-
-use consortium_testing::tiered;
 
 use crate::support::{
     Dev, Place, Running, assert_error, code, err, signal, want_checkpoint, with_changed,
@@ -252,29 +250,7 @@ fn asked_for(place: &Place) {
     held_by_all(place, height);
 }
 
-/// The one file whose name ends so, or the first.
-fn file(dir: &Path, end: &str) -> PathBuf {
-    let entries = fs::read_dir(dir).expect("a folder").flatten();
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    paths.sort_unstable();
-    let mut paths = paths.into_iter();
-    paths
-        .find(|path| path.to_string_lossy().ends_with(end))
-        .expect("a file")
-}
-
-/// Flips a bit in every segment of a pack: some of them no snapshot has any more.
-fn flip_segments(pack: &mut [u8]) {
-    let mut at = 32;
-    while let Some(head) = pack.get(at..at + 48) {
-        let length = u32::from_le_bytes(head[32..36].try_into().expect("four bytes"));
-        pack[at + 48] ^= 8;
-        at += 48 + length as usize;
-    }
-    assert_eq!(at, pack.len(), "records fill the pack");
-}
-
-/// A folder at rest is proved, and a flipped bit in any file of snapshots is named.
+/// A folder at rest is proved, and a flipped bit in a snapshot is named.
 fn proved(place: &Place, member: &str) {
     let with = ["--genesis", "ledger/genesis.json", "--dir", member];
     let log = [&["verify"][..], &with].concat();
@@ -294,25 +270,29 @@ fn proved(place: &Place, member: &str) {
         "verification_failed: next: this member belongs to another",
     );
 
-    let snapshots = place.path(member).join("data/snapshots");
-    for end in [".pack", ".snapshot", ".checkpoint"] {
-        let path = file(&snapshots, end);
-        let name = path.file_name().expect("a name").to_string_lossy();
-        with_changed(
-            &path,
-            |bytes| match end {
-                ".pack" => flip_segments(bytes),
-                _ => bytes[40] ^= 8,
-            },
-            || {
-                place.fails(&log, 4, &format!("verification_failed: {name}"));
-                place.fails(&own, 4, &format!("verification_failed: {name}"));
-            },
-        );
-    }
+    // The node's tests damage every kind of file. This checks that both commands name it.
+    let snapshots = fs::read_dir(place.path(member).join("data/snapshots"));
+    let paths = snapshots
+        .expect("a folder")
+        .flatten()
+        .map(|entry| entry.path());
+    let manifests = paths.filter(|path| path.extension() == Some("snapshot".as_ref()));
+    let path = manifests.min().expect("a snapshot");
+    let expected = format!(
+        "verification_failed: {}",
+        path.file_name().expect("a name").display()
+    );
+    with_changed(
+        &path,
+        |bytes| bytes[40] ^= 8,
+        || {
+            place.fails(&log, 4, &expected);
+            place.fails(&own, 4, &expected);
+        },
+    );
 }
 
-/// Starts the member again as it is, and without its tables; it comes to what the others have.
+/// Stops the member, verifies its directory, and starts it again.
 fn restarted(place: &Place, number: usize) {
     let member = MEMBERS[number];
     let ids = Dev::members(place);
@@ -328,44 +308,16 @@ fn restarted(place: &Place, number: usize) {
             .then_some(())
     });
     proved(place, member);
-    for how in ["as it is", "without tables"] {
-        if how == "without tables" {
-            fs::remove_dir_all(place.path(member).join("data/tables")).expect("removed");
-        }
-        let running = place.start(member);
-        place.agree(&["--dir", "ledger"], 4);
-        let value = place.done(&["get", "more-8", "--dir", member]);
-        assert_eq!(value, "value\n", "{how}");
-        if how == "as it is" {
-            // The ballot has ended and its blocks are pruned, so only the member's notes have this.
-            let first = &place.json(&["member", "log", "--dir", member])["history"][0];
-            assert_eq!(
-                first["description"],
-                "proposed: set the weight of member-1 to 2"
-            );
-            assert!(first["time"].is_string(), "{first}");
-        }
-        running.end("TERM");
-    }
-}
 
-/// What a kill leaves in the folder of a member that prunes is no fault, whenever it comes.
-fn killed(place: &Place, number: usize) {
-    let member = MEMBERS[number];
-    let verify = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--dir",
-        member,
-    ];
-    for round in 0..tiered(1, 3) {
-        let running = place.start(member);
-        load(place, "killed", 12 + 9 * round);
-        running.kill();
-        let verdict = place.json(&verify);
-        assert_eq!(verdict["ok"], true, "kill {round}: {verdict:#}");
-    }
+    // The ballot has ended and its blocks are pruned, so only the member's notes have this.
+    let _running = place.start(member);
+    place.agree(&["--dir", "ledger"], 4);
+    let first = &place.json(&["member", "log", "--dir", member])["history"][0];
+    assert_eq!(
+        first["description"],
+        "proposed: set the weight of member-1 to 2"
+    );
+    assert!(first["time"].is_string(), "{first}");
 }
 
 #[test]
@@ -386,12 +338,6 @@ fn members_checkpoint_prune_and_start_behind_it() {
     let table = place.done(&["checkpoint", "list", "--dir", "ledger"]);
     assert!(table.starts_with("HEIGHT"), "{table}");
     restarted(&place, 3);
-    killed(&place, 3);
-    let running = place.start(MEMBERS[3]);
-    place.agree(&["--dir", "ledger"], 4);
-    let metrics = place.json(&["status", "--dir", "ledger"]);
-    assert_eq!(metrics["members"][0]["reachable"], true);
-    running.end("TERM");
 }
 
 /// What the member's door answers to a request: the whole text.

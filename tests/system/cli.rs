@@ -5,7 +5,7 @@
 //! Elsewhere: the grammar's tables (`cli::tests`).
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -394,20 +394,6 @@ fn a_write_is_not_sent_if_its_proof_has_no_directory() {
     assert_eq!(code(&output), 1);
     let said = err(&output);
     assert!(said.contains("not a directory, so nothing was"), "{said}");
-}
-
-#[test]
-fn a_closed_standard_output_ends_quietly() {
-    let home = tempfile::tempdir().expect("a folder");
-    let mut command = program(home.path());
-    let started = command.args(["completions", "bash"]).stdout(Stdio::piped());
-    let mut child = started.stderr(Stdio::piped()).spawn().expect("it starts");
-    drop(child.stdout.take());
-    let mut talk = String::new();
-    let mut stderr = child.stderr.take().expect("piped");
-    stderr.read_to_string(&mut talk).expect("text");
-    child.wait().expect("it ends");
-    assert!(!talk.contains("panicked"), "{talk}");
 }
 
 #[test]

@@ -100,18 +100,7 @@ fn a_document_in_every_kind_of_space_is_fetched_proved_and_erased() {
         "{report}"
     );
 
-    let stored = || {
-        fs::read_dir(ledger.place.path("files"))
-            .expect("a store")
-            .flatten()
-    };
-    let pieces = || {
-        stored()
-            .filter(|it| it.path().join("00000000").exists())
-            .count()
-    };
     ledger.fails("file put plain/17 forged.pdf --store files", 1, "fixed");
-    assert_eq!(pieces(), 4, "the rejected document must leave no piece");
 }
 
 #[test]

@@ -1,17 +1,16 @@
-//! Runs one short program over every kind of space and every source of entries.
-//! `docs/use/entries.md` describes the calls.
+//! Reads every kind of space from every source of entries: members, an archive and closed books.
+//! `client/behaviours/entries.rs` tests the other calls of `docs/use/entries.md`.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use consortium::api::ProblemCode;
-use consortium::application::records::{Code, Condition, Moment, Transaction, stand_in};
+use consortium::application::records::{Moment, stand_in};
 use consortium::blocks::Genesis;
 use consortium::client::confidential::ConfidentialError;
 use consortium::client::entries::{Change, Content, Entries, Error, Follower, Listing, Unreadable};
 use consortium::client::{
-    Api, Bytes, Client, ClientError, HttpTransport, Keystore, Members, Options, TrustRoot,
+    Api, Bytes, Client, HttpTransport, Keystore, Members, Options, TrustRoot,
 };
 use consortium::crypto::SecretKey;
 use consortium::node::archive_entries;
@@ -157,89 +156,38 @@ async fn verified(place: &Place, entries: &Entries, key: &str) -> String {
     ))
 }
 
-/// The program. It leaves the value 2 under the key 1, deletes the key 2, and forgets the key 3 if
-/// the space allows that.
-async fn write_and_follow(entries: &Entries, space: &Space) {
+/// Leaves the value 2 under the key 1, deletes the key 2, and forgets the key 3 if the space allows
+/// that.
+async fn write_and_read_the_past(entries: &Entries, space: &Space) {
     let [one, two, three] = [1, 2, 3].map(|number| space.key(number));
-    let position = entries.list(space.prefix).await.expect("a page").position();
-
-    let text = format!("{}-value-1", space.word);
-    let first = entries.write_json(&one, &text).with_id(space.prefix).await;
-    let again = entries.write_json(&one, &text).with_id(space.prefix).await;
-    let height = first.expect("it is written").height;
-    assert_eq!(again.expect("it is repeated").height, height);
-
-    let entry = entries.read(&one).await.expect("an answer");
-    assert_eq!(entry.json().expect("a string"), Some(text));
-    assert_eq!((entry.version, entry.height), (Some(1), height));
-    assert_eq!(entry.signers, ["member-0"]);
-
-    let change = |expected: u8| {
-        let condition = Condition::Value(space.value(expected).into());
-        let guarded = Transaction::default().only_if(one.clone(), condition);
-        let changes = guarded.put(one.clone(), space.value(2));
-        entries.transact(changes.put(two.clone(), space.value(3)))
-    };
-    let unmet = change(9).await;
-    let is_unmet = matches!(unmet, Err(Error::Rejected { code, .. }) if code == Code::Unmet as u16);
-    assert!(is_unmet, "{unmet:?}");
-    change(1).await.expect("the condition holds");
+    let first = entries
+        .write(&one, space.value(1))
+        .with_id(space.prefix)
+        .await;
+    let height = first.expect("it is written").height.expect("a height");
+    for (key, number) in [(&one, 2), (&two, 3)] {
+        entries
+            .write(key, space.value(number))
+            .await
+            .expect("it is written");
+    }
     entries.delete(&two).await.expect("it is deleted");
 
-    let past = entries.at(Moment::Height(height.expect("a height").0));
+    let past = entries.at(Moment::Height(height.0));
     assert_eq!(read(&past, &one).await, space.content(1));
     assert_eq!(contents(past.history(&one).await).await, [space.content(1)]);
-    assert_eq!(
-        contents(past.list(space.prefix).await).await,
-        [space.content(1)]
-    );
 
-    let follow = || entries.follow(space.prefix, position).expect("a follower");
-    let (mut careful, mut revealing) = (follow(), follow().reveal());
-    for (key, content) in [
-        (&one, space.content(1)),
-        (&one, space.content(2)),
-        (&two, space.content(3)),
-        (&two, Content::Absent),
-    ] {
-        let is_withheld = space.is_forgettable() && content != Content::Absent;
-        let expected = if is_withheld {
-            &Content::Withheld
-        } else {
-            &content
-        };
-        assert_eq!(next(&mut careful).await.1, *expected, "{key}");
-        assert_eq!(next(&mut revealing).await, (key.clone().into(), content));
-    }
-    if !space.is_forgettable() {
-        return;
-    }
-
-    entries
-        .write(&three, space.value(4))
-        .await
-        .expect("it is written");
-    assert_eq!(next(&mut revealing).await.1, space.content(4));
-    assert_eq!(
-        read(&entries.withholding(), &three).await,
-        Content::Withheld
-    );
-    let forgotten = entries.forget(&three).await.expect("it is forgotten");
-    assert!(!forgotten.is_key_unchecked);
-
-    // A hidden name is erased with its value, so the follower must list the space again.
-    let mut resumed = entries
-        .follow(space.prefix, revealing.position())
-        .expect("a follower");
-    if space.hides_names() {
-        let change = resumed.next().await.expect("a change");
-        assert!(matches!(change, Change::Reload { prefix, .. } if prefix == space.prefix));
-    } else {
-        assert_eq!(next(&mut resumed).await, (three.into(), Content::Forgotten));
+    if space.is_forgettable() {
+        entries
+            .write(&three, space.value(4))
+            .await
+            .expect("it is written");
+        let forgotten = entries.forget(&three).await.expect("it is forgotten");
+        assert!(!forgotten.is_key_unchecked);
     }
 }
 
-/// Checks what the program has left, in any source.
+/// Checks what has been written, in any source.
 async fn read_and_prove(place: &Place, entries: &Entries, space: &Space) {
     let [one, two, three, never] = [1, 2, 3, 4].map(|number| space.key(number));
     assert_eq!(read(entries, &one).await, space.content(2));
@@ -271,54 +219,6 @@ async fn read_and_prove(place: &Place, entries: &Entries, space: &Space) {
     );
     let shown = verified(place, entries, &never).await;
     assert!(!shown.contains("-value-"), "{shown}");
-}
-
-/// One transaction writes all kinds of space, or none of them.
-async fn mix_spaces(entries: &Entries) {
-    let mut puts = Transaction::default();
-    let mut deletions = Transaction::default();
-    for space in &SPACES {
-        puts = puts.put(space.key(7), space.value(7));
-        let condition = Condition::Value(space.value(7).into());
-        deletions = deletions
-            .only_if(space.key(7), condition)
-            .delete(space.key(7));
-    }
-
-    entries
-        .transact(puts)
-        .with_id("mixed")
-        .await
-        .expect("it is written");
-    for space in &SPACES {
-        assert_eq!(read(entries, space.key(7)).await, space.content(7));
-    }
-    entries
-        .transact(deletions)
-        .await
-        .expect("the conditions hold");
-}
-
-async fn slips_publish_nothing(entries: &Entries) {
-    let refused = entries.write("People/1", "hush-slip").await;
-    let is_undeclared = matches!(&refused,
-        Err(Error::Client(ClientError::Refused { problem }))
-            if problem.code == ProblemCode::Undeclared);
-    assert!(is_undeclared, "{refused:?}");
-
-    let refused = entries
-        .write("_private/member-0/file/hush-name", "hush-slip")
-        .await;
-    let has_no_space = matches!(
-        refused,
-        Err(Error::Confidential(ConfidentialError::NoSpace { .. }))
-    );
-    assert!(has_no_space, "{refused:?}");
-
-    let refused = entries
-        .write("people/1", stand_in(b"", &[0; 32], b""))
-        .await;
-    assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
 }
 
 async fn others_cannot_decrypt(place: &Place) {
@@ -431,11 +331,10 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
 
     let entries = &connect(place, consortium_testing::members());
     for space in &SPACES {
-        write_and_follow(entries, space).await;
+        write_and_read_the_past(entries, space).await;
         read_and_prove(place, entries, space).await;
     }
-    mix_spaces(entries).await;
-    slips_publish_nothing(entries).await;
+
     settle(place);
     others_cannot_decrypt(place).await;
     commands_reveal_only_on_request(place);

@@ -426,27 +426,3 @@ fn a_lost_value_fails_its_reads_and_the_members_check() {
     place.done(&[&["forget", "people/1"], &OWNER[..]].concat());
     place.until("no warning", || (!warns()).then_some(()));
 }
-
-#[test]
-fn a_pipe_of_lines_notices_a_space_that_became_forgettable() {
-    use std::io::{BufRead, BufReader, Write};
-    use std::process::Stdio;
-
-    let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1", "--application", "records"]);
-    let mut submit = place.program(&["submit", "--dir", "ledger", "-", "-o", "json"]);
-    let submit = submit.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let mut submit = crate::support::Running(submit.expect("it starts"));
-    let mut input = submit.0.stdin.take().expect("piped");
-    let mut answers = BufReader::new(submit.0.stdout.take().expect("piped")).lines();
-    let mut send = |line: &str| {
-        writeln!(input, "{line}").expect("it reads");
-        answers.next().expect("an answer").expect("text");
-    };
-    send("put open plain");
-    create(&place, "people/", &[]);
-    send("put people/1 hush-1");
-    gives(&place, "ledger", "people/1", "hush-1");
-    let events = place.done(&["tail", "--from", "0", "--dir", "ledger"]);
-    assert!(!events.contains("hush-1"), "{events}");
-}

@@ -36,7 +36,6 @@ mod import;
 mod javascript;
 mod keeping;
 mod kubernetes;
-mod ledger;
 mod life;
 mod lost_books;
 mod monitoring;

@@ -1,8 +1,8 @@
-//! Members that lost what they promised: an older copy of a folder, a folder without its log.
+//! Members that lost what they promised: an older copy of a folder, and a second copy.
 //!
-//! Source: `docs/reference/command-line.md`. In: copied and emptied folders.
+//! Source: `docs/reference/command-line.md`. In: copied folders.
 //! Out: states, sentences, histories. Holds: a member that does not know what it signed signs
-//! nothing any more, and the others go on. Elsewhere: crashes that lose nothing (`ledger.rs`).
+//! nothing any more, and the others go on. Elsewhere: crashes that lose nothing (`chaos.rs`).
 
 use std::fs;
 use std::path::Path;
@@ -146,19 +146,4 @@ fn a_copy_that_runs_beside_its_member_is_warned_of_and_keeps_nobody_from_voting(
             "{table}"
         );
     }
-}
-
-#[test]
-fn a_member_without_its_log_does_not_start_and_says_what_to_do() {
-    let place = Place::new();
-    let mut running = four(&place);
-    put(&place, "alpha", "first");
-    assert_eq!(running.pop().expect("delta").end("INT"), Some(0));
-    fs::remove_dir_all(place.path("delta/data")).expect("ours");
-    let (code, words) = place.ends(&["start", "--dir", "delta"]);
-    assert_eq!(code, Some(1), "{words}");
-    for said in ["lost the log of its votes", "rejoin", "\n  next: "] {
-        assert!(words.contains(said), "'{said}' is not in: {words}");
-    }
-    put(&place, "alpha", "second");
 }

@@ -2,11 +2,8 @@
 //!
 //! The period is an hour, and time passes because the members restart with a wrong clock.
 
-use std::num::NonZeroU32;
 use std::path::Path;
 
-use crate::judge::judge;
-use crate::load::{Load, Size};
 use crate::members::Members;
 use crate::support::{Place, code};
 use crate::views::{holds, secret};
@@ -78,37 +75,6 @@ fn an_idle_ledger_rotates_once_in_each_period_and_erases_the_old_keys() {
             assert!(!holds(&dir, &secret), "{}", dir.display());
         }
     }
-}
-
-#[test]
-#[ignore = "long: the node's tests also rotate keys under load"]
-fn no_write_fails_while_the_keys_rotate() {
-    let place = Place::new();
-    let Some(mut members) = four_members(&place) else {
-        return;
-    };
-    let size = Size {
-        clients: 2,
-        under_way: 2,
-        per_second: NonZeroU32::new(100),
-    };
-
-    // The rotation waits for the last member, so it begins while the clients are writing.
-    start(&mut members, &[0, 1, 2], 1, 61);
-    for number in 0..3 {
-        members.until("a status", |members| members.status(number));
-    }
-    let load = Load::start("rotation", &members.genesis(), &members.apis()[..3], size);
-    load.wait_for(20);
-    start(&mut members, &[3], 1, 61);
-    await_view(&members, 1, 0.0);
-    load.wait_for(20);
-
-    let history = load.finish();
-    assert_eq!(history.refused, [""; 0]);
-    let verdict = judge(&mut members, &history);
-    assert_eq!(verdict.violations, [""; 0]);
-    assert_eq!(verdict.acknowledged, verdict.sent);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Source: `docs/operate/monitor.md`. In: members as processes, their folders.
 //! Out: what callers are told from the first moment on.
 //! Holds: an answer is the ledger's present state or a refusal, never an old one.
-//! Elsewhere: the rule itself (`node::current`), tables (`storage`), crashes (`ledger.rs`).
+//! Elsewhere: the rule itself (`node::current`), tables (`storage`), crashes (`chaos.rs`).
 
 use std::fs;
 use std::io::{Read, Write};

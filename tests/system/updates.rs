@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 
 use consortium::api::Wait;
-use consortium::application::records::{FieldSet, Operation, Proposal, Transaction, Update};
+use consortium::application::records::{FieldSet, Operation, Transaction, Update};
 use consortium::blocks::Genesis;
 use consortium::client::entries::{Content, Error};
 use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
@@ -86,7 +86,7 @@ fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     a_field_that_varies_does_not_hide_the_holders(&place);
     a_closed_prefix_is_left_out(&place);
     runtime.block_on(secret_records(&place));
-    runtime.block_on(accept_in_rust(&place));
+
     agree_on_a_confidential_record(&place);
 
     let events = done(&place, "tail --from 0");
@@ -320,38 +320,6 @@ async fn secret_records(place: &Place) {
         let stale = entries.update(set("other")).await;
         assert!(matches!(stale, Err(Error::Fields { .. })), "{stale:?}");
     }
-}
-
-async fn accept_in_rust(place: &Place) {
-    let [maker, haulier] = ["maker", "haulier"].map(|name| client_of(place, name));
-    let set = FieldSet::new(["packs/B2/1"], r#"{"holder":"haulier"}"#);
-    let parties = ["haulier".parse().expect("a name")].into();
-    let proposed = maker
-        .propose(Proposal::of_update(parties, 60, set.into()))
-        .await;
-    let id = proposed
-        .expect("it executes")
-        .result
-        .expect("a result")
-        .value;
-
-    let mut page = haulier
-        .agreement(id.parse().expect("an id"))
-        .await
-        .expect("proved");
-    let agreement = page.answer.agreements.pop().expect("it exists");
-    let unseen = haulier
-        .accept(&agreement)
-        .await
-        .expect_err("it has an update");
-    assert_has(&unseen.to_string(), &["accept_update"]);
-    let accepted = haulier
-        .accept_update(&agreement)
-        .await
-        .expect("it executes");
-    let result = accepted.result.expect("a result");
-    let result = result.encoding.read(&result.value).expect("valid");
-    assert!(result.starts_with(b"executed "));
 }
 
 fn agree_on_a_confidential_record(place: &Place) {

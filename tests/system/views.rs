@@ -14,7 +14,6 @@ use std::process::Stdio;
 use crate::rotating::{Ledger, is_seated};
 use crate::support::{Dev, Place, Running, assert_error, code, err};
 use consortium::blocks::Step;
-use consortium_storage::write_sealed;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512};
 
@@ -334,53 +333,11 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     assert_eq!(ledger.stop(name).end("TERM"), Some(0));
 }
 
-#[test]
-#[ignore = "long: a variation of a member whose data is damaged"]
-fn the_identity_key_and_the_genesis_file_bring_a_member_back_on_an_idle_ledger() {
-    let mut ledger = Ledger::start(1_000);
-    let lost = "ledger/member-3";
-    ledger.write(1);
-    let before = ledger.place.json(&["config", "print", "--dir", lost]);
-    ledger.stop(lost).kill();
-    let dir = ledger.place.path(lost);
-    for entry in fs::read_dir(&dir).expect("its directory") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            fs::remove_dir_all(path).expect("removed");
-        } else if !path.ends_with("identity.key") && !path.ends_with("genesis.json") {
-            fs::remove_file(path).expect("removed");
-        }
-    }
-    ledger.done(&["rejoin", "--dir", lost]);
-    let after = ledger.place.json(&["config", "print", "--dir", lost]);
-    assert_eq!(after["listen_p2p"], before["listen_p2p"]);
-    assert_eq!(after["name"], "member-3");
-    let _running = ledger.place.start(lost);
-    ledger.place.until("a seat with a key", || {
-        let status = ledger.place.run(&["status", "--dir", lost, "-o", "json"]);
-        let status: Value = serde_json::from_slice(&status.stdout).ok()?;
-        (status["members"][0]["views"]["has_key"] == true).then_some(())
-    });
-}
-
 /// The newest view that members prove, as a pin.
 fn newest_pin(ledger: &Ledger) -> String {
     let report = ledger.done(&["verify", "--views", "--genesis", "ledger/genesis.json"]);
     let digest = report["digest"].as_str().expect("a digest");
     format!("{}:{digest}", report["view"]["id"])
-}
-
-/// The files of steps of the view chain in the folder of a member.
-fn steps(ledger: &Ledger, name: &str) -> usize {
-    let folder = ledger.place.path(&format!("{name}/data/views"));
-    fs::read_dir(folder).map_or(0, Iterator::count)
-}
-
-/// Starts a member that has to fetch a checkpoint, with more words.
-fn start_fetching(ledger: &Ledger, name: &str, more: &[&str]) -> Running {
-    let data = ledger.place.path(&format!("{name}/data/bootstrap"));
-    write_sealed(&data, "wanted", &0_u64.to_le_bytes()).expect("written");
-    ledger.place.launch(name, more)
 }
 
 fn serves(ledger: &Ledger, name: &str) {
@@ -389,62 +346,6 @@ fn serves(ledger: &Ledger, name: &str) {
         let status: Value = serde_json::from_slice(&status.stdout).ok()?;
         (status["members"][0]["reachable"] == true).then_some(())
     });
-}
-
-#[test]
-#[ignore = "long: the node's tests also check pins"]
-fn a_pin_settles_which_chain_a_newcomer_follows() {
-    let mut ledger = Ledger::start(8);
-    let name = "ledger/member-3";
-    ledger.write(20);
-    let pin = newest_pin(&ledger);
-    let (view, digest) = pin.split_once(':').expect("a pin");
-    let other = format!("{view}:{}", "0".repeat(digest.len()));
-    let view: usize = view.parse().expect("a number");
-    assert!(view > 0, "views rotate: {pin}");
-    assert_eq!(ledger.stop(name).end("TERM"), Some(0));
-    let running = start_fetching(&ledger, name, &[]);
-    serves(&ledger, name);
-    assert_eq!(running.end("TERM"), Some(0));
-    let held = steps(&ledger, name);
-    assert!(held >= view, "the steps that it walked are kept");
-
-    // Nobody shows the block of a pin that is none: what was held is given up, nothing is taken.
-    let running = start_fetching(&ledger, name, &["--pin", &other]);
-    ledger.place.until("what is held is forgotten", || {
-        let talk = fs::read_to_string(ledger.place.log_file(name)).ok()?;
-        let is_told = talk.contains("because it does not match the pin");
-        (is_told && steps(&ledger, name) < held).then_some(())
-    });
-    ledger.place.until("members that are not believed", || {
-        let talk = fs::read_to_string(ledger.place.log_file(name)).ok()?;
-        talk.contains("a block that contradicts the pin")
-            .then_some(())
-    });
-    assert_eq!(running.end("TERM"), Some(0));
-    assert!(steps(&ledger, name) < view, "no step leads to the view");
-
-    // The right one leads there again.
-    let running = start_fetching(&ledger, name, &["--pin", &pin]);
-    serves(&ledger, name);
-    assert!(steps(&ledger, name) >= view);
-    assert_eq!(running.end("TERM"), Some(0));
-
-    // A log that follows another chain is nothing that a pin repairs.
-    let data = ledger.place.path(&format!("{name}/data/bootstrap"));
-    write_sealed(&data, "wanted", &9_u64.to_le_bytes()).expect("written");
-    let (code, words) = ledger
-        .place
-        .ends(&["start", "--dir", name, "--pin", &other]);
-    assert_eq!(code, Some(1), "{words}");
-    for said in ["this member's log starts view", "rejoin"] {
-        assert!(words.contains(said), "'{said}' is not in: {words}");
-    }
-    assert!(steps(&ledger, name) >= view, "nothing is forgotten");
-    fs::remove_dir_all(data).expect("ours");
-    let running = ledger.place.start(name);
-    ledger.running.push((name.into(), running));
-    ledger.settle();
 }
 
 #[test]

@@ -111,6 +111,25 @@ impl Liar {
         })
     }
 
+    /// A member that applies `change` to each JSON response and each event, given the path.
+    pub(crate) fn rewriting(
+        member: &str,
+        change: impl Fn(&str, &mut serde_json::Value) + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(member, str::to_owned, move |path, line| {
+            let text = line.strip_prefix("data: ").unwrap_or(line);
+            let Ok(truth) = serde_json::from_str::<serde_json::Value>(text) else {
+                return line.to_owned();
+            };
+            let mut lie = truth.clone();
+            change(path, &mut lie);
+            if lie == truth {
+                return line.to_owned();
+            }
+            line.replace(text, &lie.to_string())
+        })
+    }
+
     /// A member that repeats its first response to each certified read.
     pub(crate) fn stale(member: &str) -> Self {
         let first = Mutex::new(BTreeMap::new());

@@ -1,8 +1,7 @@
 //! A program that uses the library's client, against members that run.
 //!
-//! Source: `docs/use/write-a-client.md`. In: a `dev` of four members. Out: values, with their
-//! proofs. Holds: what was written durably is read back certified, also while a member is down.
-//! Elsewhere: submissions on a simulated clock, and members that lie (`client::tests`).
+//! `behaviours` has what all clients share. The unit tests of the client have submissions on a
+//! simulated clock.
 
 use std::fs;
 use std::sync::Arc;
@@ -60,43 +59,19 @@ impl Ledger {
 }
 
 #[tokio::test]
-async fn what_a_client_wrote_it_reads_back_with_a_proof() {
+async fn a_read_needs_a_valid_key_and_the_genesis_file() {
     let place = Place::new();
-    let _dev = Dev::with_members(&place, 4, &[]);
+    let _dev = Dev::start(&place, &[]);
     let ledger = Ledger::of(&place);
+
     let client = ledger.client(TrustRoot::of(&ledger.genesis).expect("it makes a view"));
-
-    for (number, member) in Dev::members(&place).into_iter().take(2).enumerate() {
-        let key = format!("order/{number}");
-        let put = Operation::Put {
-            key: key.as_bytes(),
-            value: b"paid",
-        };
-        let put = put.to_bytes().expect("in bounds").into();
-        let told = client
-            .submit(put, Wait::Durable)
-            .await
-            .expect("it executes");
-        let held = consortium_testing::until_async("a state with the put", async || {
-            let held = client.get(key.as_bytes()).await.expect("it is proved");
-            (held.height >= told.height).then_some(held)
-        })
-        .await;
-        assert_eq!(held.value.as_deref(), Some(&b"paid"[..]));
-        fs::write(place.path("order.proof"), held.proof.to_json()).expect("written");
-        let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
-        place.done(&[&verify[..], &["order.proof"]].concat());
-        if number == 0 {
-            signal("KILL", member);
-        }
-    }
-
-    let absent = client.get(b"order/2").await.expect("that is proved too");
-    assert_eq!(absent.value, None);
     let long = client.get(&[b'a'; KEY_BYTES_MAX + 1]).await;
     assert!(matches!(long, Err(ClientError::Refused { .. })), "{long:?}");
-    let blind = ledger.client(TrustRoot::unchecked(ledger.genesis.chain(), 4));
-    let unproved = blind.get(b"order/0").await;
+
+    client.put(b"order", b"paid").await.expect("it executes");
+    let size = consortium_testing::members();
+    let blind = ledger.client(TrustRoot::unchecked(ledger.genesis.chain(), size));
+    let unproved = blind.get(b"order").await;
     assert!(
         matches!(unproved, Err(ClientError::Unproved { .. })),
         "{unproved:?}"

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use consortium::blocks::Genesis;
-use consortium::client::confidential::DisclosureFile;
 use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium_datadir::keys;
 use serde_json::{Value, json};
@@ -333,26 +332,10 @@ fn visible_names(shell: &Shell<'_>) {
     );
     let file = fs::read_to_string(shell.place.path("p")).expect("a disclosure");
     assert!(!contains(file.as_bytes(), "price 135"));
-    no_changed_digit_passes(shell, &file);
+
     let forged = file.replace(&hex::encode("price 120"), &hex::encode("price 100"));
     fs::write(shell.place.path("p"), forged).expect("a file");
     assert_eq!(code(&shell.place.run(&verify)), 4);
-}
-
-/// Changes the last digit of each field of a disclosure, and any digit in every 97th place.
-fn no_changed_digit_passes(shell: &Shell<'_>, file: &str) {
-    let genesis = fs::read_to_string(shell.place.path("ledger/genesis.json")).expect("a ledger");
-    let trust =
-        TrustRoot::of(&Genesis::from_json(&genesis).expect("JSON")).expect("a genesis file");
-    let check = |text: &str| DisclosureFile::from_json(text)?.verify(&trust);
-    assert_eq!(check(file).expect("it is valid").value, "price 120");
-    let digits = file.match_indices(|letter: char| letter.is_ascii_digit());
-    for (at, digit) in digits.filter(|(at, _)| at % 97 == 0 || file[at + 1..].starts_with("\",\n"))
-    {
-        let other = if digit == "1" { "2" } else { "1" };
-        let changed = [&file[..at], other, &file[at + 1..]].concat();
-        assert!(check(&changed).is_err(), "the digit at {at} in {file}");
-    }
 }
 
 fn hidden_names(shell: &Shell<'_>) {

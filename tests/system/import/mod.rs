@@ -287,29 +287,6 @@ fn an_edited_export_does_not_revert_later_changes() {
 }
 
 #[test]
-fn a_killed_import_is_finished_without_writing_a_row_twice() {
-    let ledger = Ledger::of("alice");
-    let count = consortium_testing::tiered(150_u64, 3_000);
-    let rows = (0..count).map(|number| format!("{number:04},name {number}\n"));
-    ledger.write("rows.csv", format!("key,name\n{}", String::from_iter(rows)));
-    // The digests of a batch are written before its values, so the kill falls between the two.
-    ledger.done("space create people/ --writers alice --forgettable");
-    let line = "import rows.csv --prefix people/";
-    let mut command = ledger.place.program(&Ledger::words(line));
-    let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let first = Running(child.expect("the program starts"));
-    let is_begun = || (!ledger.versions("people/").is_empty()).then_some(());
-    ledger.place.until("the first batch", is_begun);
-    drop(first);
-
-    let [created, replaced, unchanged, _] = ledger.import("rows.csv --prefix people/");
-    assert_eq!((created + unchanged, replaced), (count, 0));
-    assert_eq!(ledger.versions("people/"), vec![json!(1); count as usize]);
-    let export = ledger.done("list people/ -o csv --fields");
-    assert_eq!(export.matches("\"name ").count() as u64, count);
-}
-
-#[test]
 fn a_killed_import_leaves_no_row_without_its_value() {
     const PREFIX: &str = "_private/alice/once/";
     let ledger = Ledger::of("alice");

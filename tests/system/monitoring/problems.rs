@@ -1,14 +1,14 @@
-//! A problem appears wherever problems are shown, and advice waits until the member can judge.
+//! A problem appears wherever problems are shown.
 
 use std::fs;
 use std::process::Command;
 
 use serde_json::Value;
 
-use super::{ALICE, ask, found_ledger, until_check, until_health};
+use super::{ALICE, ask, until_check, until_health};
 use crate::browser::has_browser;
 use crate::node::run;
-use crate::support::{Frozen, Place};
+use crate::support::Place;
 
 const FULL: &str = "the disk of this member's data is nearly full";
 
@@ -73,30 +73,4 @@ fn a_nearly_full_disk_appears_wherever_problems_are_shown() {
     // A full disk is a likely reason for a member to have stopped.
     member.kill();
     until_check(&place, 2, FULL);
-}
-
-#[test]
-#[ignore = "long: a variation of a member that rejoins"]
-fn a_member_that_has_rejoined_is_not_told_to_rejoin_while_it_is_cut_off() {
-    let place = found_ledger();
-    let [alice, bob, carol, dave] =
-        ["alice", "bob", "carol", "dave"].map(|name| place.start(&format!("ledger/{name}")));
-    assert_eq!(ask(&place, "submit put greeting hello").0, 0);
-
-    alice.kill();
-    fs::remove_dir_all(place.path(ALICE).join("data")).expect("its data");
-    fs::remove_file(place.path(ALICE).join("consensus.key")).expect("its key");
-    let api = format!("http://{}", place.api_address("ledger/bob"));
-    place.done(&["rejoin", "--dir", ALICE, "--api", &api]);
-
-    let frozen = [&bob, &carol, &dave].map(|member| Frozen::new(member.0.id()));
-    let _alice = place.start(ALICE);
-    let health = until_health(&place, "Alice misses her key", |health| {
-        health["problems"].to_string().contains("without a key")
-    });
-    assert!(finding(&health, "key_awaited").is_some(), "{health}");
-    assert!(!health.to_string().contains("rejoin"), "{health}");
-
-    drop(frozen);
-    until_check(&place, 0, "OK");
 }

@@ -2,11 +2,10 @@
 //!
 //! Source: `docs/reference/command-line.md`. In: damaged folders, wrong requests.
 //! Out: exit 1, statuses, sentences. Holds: nothing is lost: once the cause is gone the member
-//! starts with what it had. Elsewhere: whole ledgers (`ledger.rs`), verbs (`cli.rs`).
+//! starts with what it had. Elsewhere: verbs (`cli.rs`).
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -172,94 +171,49 @@ fn tables_that_do_not_open_are_rebuilt_from_the_log() {
     }
 }
 
-/// The status and the body that `bytes` are answered with.
-fn post(address: &str, bytes: &[u8]) -> (u16, Value) {
-    let mut stream = TcpStream::connect(address).expect("a member listens");
-    let head = format!(
-        "POST /v1/transactions HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
-         content-type: application/octet-stream\r\ncontent-length: {}\r\n\r\n",
-        bytes.len()
-    );
-    stream.write_all(head.as_bytes()).expect("sent");
-    // A member may answer and close before it has read a body that is too long.
-    let _cut = stream.write_all(bytes);
-    let mut text = String::new();
-    let _reset = stream.read_to_string(&mut text);
-    let status = text.split(' ').nth(1).and_then(|word| word.parse().ok());
-    let body = text.split("\r\n\r\n").nth(1).unwrap_or_default();
-    let body = serde_json::from_str(body).unwrap_or(Value::Null);
-    (status.unwrap_or_default(), body)
-}
-
+/// `http::document` has the other refusals of a submission.
 #[test]
 fn a_transaction_that_is_wrong_is_refused_and_says_why() {
     let place = Place::new();
     place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
     let _member = place.start(MEMBER);
-    let status = place.json(&["status", "--dir", MEMBER]);
-    let text = fs::read_to_string(place.path("one/member-0/member.toml")).expect("is there");
-    let line = text.lines().find(|line| line.starts_with("listen_api"));
-    let address = line.and_then(|line| line.split('"').nth(1)).expect("named");
-    assert_eq!(status["members"][0]["reachable"], true);
     let document = fs::read_to_string(place.path("one/genesis.json")).expect("is there");
     let chain = Genesis::from_json(&document).expect("a document").chain();
-    let secret = SecretKey::from_seed([7; 32]);
-    let group = |chain: &Digest, sequence: u64, expiry: u64, operation: &[u8]| {
+
+    let group = |chain: &Digest, operation: &[u8]| {
         let transaction = Transaction {
-            sequence,
-            expiry: Height(expiry),
+            sequence: 1,
+            expiry: Height(9),
             operation: Bytes::copy_from_slice(operation),
         };
-        SignedGroup::sign(chain, &secret, &[transaction])
+        SignedGroup::sign(chain, &SecretKey::from_seed([7; 32]), &[transaction])
     };
     let put = b"\x01\x01\0\0\0k\x01\0\0\0v";
-    let good = codec::encode(&group(&chain, 1, 1_000, put));
-    let mut wrongly = good.clone();
-    *wrongly.last_mut().expect("bytes") ^= 1;
-    let mut unsigned = group(&chain, 2, 1_000, put);
+    let mut unsigned = group(&chain, put);
     unsigned.signature = Signature([0; 64]);
-    let cases: [(&str, Vec<u8>, &[u16]); 8] = [
+
+    let cases: [(&str, Vec<u8>, &[u16]); 4] = [
         ("empty", Vec::new(), &[400]),
-        ("undecodable", b"garbage".to_vec(), &[400]),
-        ("oversized", vec![0; 4 << 20], &[413, 0]),
-        ("wrongly signed", wrongly, &[401]),
         ("unsigned", codec::encode(&unsigned), &[401]),
         (
             "of another ledger",
-            codec::encode(&group(&Digest::ZERO, 3, 9, put)),
+            codec::encode(&group(&Digest::ZERO, put)),
             &[401],
         ),
         (
-            "expired",
-            codec::encode(&group(&chain, 4, 0, put)),
-            &[400, 409, 410, 422],
-        ),
-        (
             "without operation",
-            codec::encode(&group(&chain, 5, 9, b"")),
+            codec::encode(&group(&chain, b"")),
             &[400, 422],
         ),
     ];
     for (what, bytes, statuses) in cases {
-        let (status, body) = post(address, &bytes);
+        let (status, body) = place.post_bytes(MEMBER, "", "application/octet-stream", &bytes);
         assert!(statuses.contains(&status), "{what}: {status} {body}");
-        let is_told = body["message"].is_string() && body["help"].is_string();
-        assert!(is_told || status == 0, "{what}: {body}");
+        assert!(
+            body["message"].is_string() && body["help"].is_string(),
+            "{what}: {body}"
+        );
     }
-    let (status, first) = post(address, &good);
-    assert!((200..300).contains(&status), "{status} {first}");
-    place.agree(&["--dir", MEMBER], 1);
-    let (status, again) = post(address, &good);
-    assert!((200..300).contains(&status), "{status} {again}");
-    let other = b"\x01\x01\0\0\0k\x01\0\0\0w";
-    let (status, conflict) = post(address, &codec::encode(&group(&chain, 1, 1_000, other)));
-    assert_eq!(
-        (status, &conflict["code"]),
-        (409, &"conflict".into()),
-        "{conflict}"
-    );
-    let tail = place.done(&["tail", "--from", "0", "--dir", MEMBER]);
-    assert_eq!(tail.lines().count(), 1, "executed once: {tail}");
 }
 
 #[test]

@@ -174,16 +174,9 @@ fn skipping_to(member: &str, last: u64) -> Liar {
 
 /// A member that applies `change` to the event with this `sequence`.
 fn altering(member: &str, sequence: u64, change: fn(&mut Value)) -> Liar {
-    Liar::new(member, str::to_owned, move |_, line| {
-        let event = line
-            .strip_prefix("data: ")
-            .map(serde_json::from_str::<Value>);
-        match event {
-            Some(Ok(mut event)) if event["sequence"] == sequence => {
-                change(&mut event);
-                format!("data: {event}")
-            }
-            Some(_) | None => line.to_owned(),
+    Liar::rewriting(member, move |path, event| {
+        if path.starts_with("/v1/events") && event["sequence"] == sequence {
+            change(event);
         }
     })
 }
@@ -194,6 +187,7 @@ const ALTERED_EVENTS: &[fn(&mut Value)] = &[
     |event| event["result"]["code"] = 6.into(),
     |event| event["client"] = "00".repeat(32).into(),
     |event| event["height"] = 1.into(),
+    |event| event["index"] = 1.into(),
     |event| event["time"] = "2001-01-01T00:00:00.000000Z".into(),
 ];
 

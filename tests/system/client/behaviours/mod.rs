@@ -27,7 +27,6 @@ mod reads;
 mod retries;
 mod rounds;
 mod safeguards;
-mod spaces;
 mod terms;
 mod totals;
 mod updates;
