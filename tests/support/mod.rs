@@ -3,23 +3,28 @@
 //! Each test has a [`Place`], which is a temporary directory with its own home directory and
 //! environment, so that tests can run side by side. A process is killed when its handle is dropped.
 
+mod arguments;
 mod errors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Seek, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
+use consortium::crypto::SecretKey;
 use consortium_books::locations;
+use consortium_datadir::keys;
 use consortium_storage::write_sealed;
 use serde_json::Value;
 
+pub(crate) use self::arguments::Arguments;
 pub(crate) use self::errors::assert_error;
 
 /// How long a command that must exit by itself may run.
@@ -49,6 +54,35 @@ impl Place {
         self.0.path().join(name)
     }
 
+    #[track_caller]
+    pub(crate) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).expect(name)
+    }
+
+    #[track_caller]
+    pub(crate) fn write(&self, name: &str, contents: impl AsRef<[u8]>) {
+        fs::write(self.path(name), contents).expect(name);
+    }
+
+    /// Returns the genesis file in the directory `ledger`.
+    pub(crate) fn genesis(&self) -> Genesis {
+        self.genesis_in("ledger")
+    }
+
+    pub(crate) fn genesis_in(&self, dir: &str) -> Genesis {
+        Genesis::from_json(&self.read(&format!("{dir}/genesis.json"))).expect("a genesis file")
+    }
+
+    /// Returns the identity key of the member `name` in `ledger`.
+    pub(crate) fn identity(&self, name: &str) -> SecretKey {
+        keys::identity(&self.path("ledger").join(name)).expect("an identity key")
+    }
+
+    /// Returns a client that lists all members of `dev`, and signs as the member `name`.
+    pub(crate) fn client_of(&self, name: &str) -> Client {
+        connect(&self.genesis(), apis(&self.urls()), self.identity(name))
+    }
+
     /// Makes the members forget their archives, so that they no longer serve the books there.
     pub(crate) fn forget_archives(&self) {
         let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
@@ -64,7 +98,7 @@ impl Place {
 
     /// Returns a command for the program, with a clean environment, small log files, and the JSON
     /// errors that [`assert_error`] reads.
-    pub(crate) fn program(&self, args: &[&str]) -> Command {
+    pub(crate) fn program(&self, args: &(impl Arguments + ?Sized)) -> Command {
         let mut command = self.other(Path::new(env!("CARGO_BIN_EXE_consortium")), args);
         command.env("CONSORTIUM_JSON_ERRORS", "1");
         if consortium_testing::tiered(Path::new(ONE_ROOT).exists(), false) {
@@ -74,10 +108,10 @@ impl Place {
     }
 
     /// Like [`Place::program`], for another program that has the same commands.
-    pub(crate) fn other(&self, program: &Path, args: &[&str]) -> Command {
+    pub(crate) fn other(&self, program: &Path, args: &(impl Arguments + ?Sized)) -> Command {
         let mut command = Command::new(program);
         command
-            .args(args)
+            .args(args.to_list())
             .current_dir(self.0.path())
             .env_clear()
             .env("CONSORTIUM_HOME", self.path("home"))
@@ -88,13 +122,13 @@ impl Place {
         command
     }
 
-    pub(crate) fn run(&self, args: &[&str]) -> Output {
+    pub(crate) fn run(&self, args: &(impl Arguments + ?Sized)) -> Output {
         self.program(args).output().expect("the program runs")
     }
 
     /// Runs a command that should exit soon, and returns its exit code and standard error. The code
     /// is `None` if the command had to be killed.
-    pub(crate) fn ends(&self, args: &[&str]) -> (Option<i32>, String) {
+    pub(crate) fn ends(&self, args: &(impl Arguments + ?Sized)) -> (Option<i32>, String) {
         let mut command = self.program(args);
         let started = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
         let mut child = started.expect("the process starts");
@@ -117,34 +151,69 @@ impl Place {
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    pub(crate) fn done(&self, args: &[&str]) -> String {
+    pub(crate) fn done(&self, args: &(impl Arguments + ?Sized)) -> String {
         let output = self.run(args);
-        assert_eq!(code(&output), 0, "{args:?}: {}", err(&output));
+        assert_eq!(code(&output), 0, "{:?}: {}", args.to_list(), err(&output));
         String::from_utf8(output.stdout).expect("text")
     }
 
     /// Runs a command that must fail with `exit`. See [`assert_error`] for `expected`.
     #[track_caller]
-    pub(crate) fn fails(&self, args: &[&str], exit: i32, expected: &str) {
+    pub(crate) fn fails(&self, args: &(impl Arguments + ?Sized), exit: i32, expected: &str) {
         let output = self.run(args);
-        assert_eq!(code(&output), exit, "{args:?}: {}", err(&output));
+        let said = err(&output);
+        assert_eq!(code(&output), exit, "{:?}: {said}", args.to_list());
+        assert_error(&said, expected);
+    }
+
+    /// Like [`Place::fails`], for any exit code except 0.
+    #[track_caller]
+    pub(crate) fn refuses(&self, args: &(impl Arguments + ?Sized), expected: &str) {
+        let output = self.run(args);
+        assert_ne!(code(&output), 0, "{:?}", args.to_list());
         assert_error(&err(&output), expected);
     }
 
+    /// Runs a command that must end with `exit`, checks its messages with [`assert_messages`], and
+    /// returns them.
+    #[track_caller]
+    pub(crate) fn says(
+        &self,
+        args: &(impl Arguments + ?Sized),
+        exit: i32,
+        expected: &str,
+    ) -> String {
+        let output = self.run(args);
+        let said = err(&output);
+        assert_eq!(code(&output), exit, "{:?}: {said}", args.to_list());
+        assert_messages(&said, exit, expected);
+        said
+    }
+
+    /// Runs a command that reads `input` and must succeed, and returns its standard output.
+    #[track_caller]
+    pub(crate) fn feed(&self, args: &(impl Arguments + ?Sized), input: &str) -> String {
+        let output = with_input(&mut self.program(args), input);
+        assert_eq!(code(&output), 0, "{:?}: {}", args.to_list(), err(&output));
+        out(&output).to_owned()
+    }
+
     /// Founds a stopped scratch pad in the directory `ledger`, with the options `more`.
-    pub(crate) fn found(&self, more: &[&str]) {
-        self.done(&[&["dev", "--no-start", "--dir", "ledger"], more].concat());
+    pub(crate) fn found(&self, more: &(impl Arguments + ?Sized)) {
+        self.done(
+            &[
+                &["dev", "--no-start", "--dir", "ledger"],
+                &more.to_list()[..],
+            ]
+            .concat(),
+        );
     }
 
     /// Makes `archive` an archive of the member in `dir`, as its job would, but copies no blocks.
     pub(crate) fn give_archive(&self, dir: &str, archive: &str) {
-        let dir = self.path(dir);
-        let genesis = fs::read_to_string(dir.join("genesis.json")).expect("a member");
-        let chain = Genesis::from_json(&genesis)
-            .expect("a genesis file")
-            .chain();
+        let chain = self.genesis_in(dir).chain();
         let archive = self.path(archive).display().to_string();
-        locations::remember(&dir, &chain, &archive).expect("written");
+        locations::remember(&self.path(dir), &chain, &archive).expect("written");
     }
 
     /// Makes the member in `dir` serve plain HTTP without a credential. It must never have started.
@@ -162,6 +231,11 @@ impl Place {
         members
             .map(|member| member["api"].as_str().expect("a URL").to_owned())
             .collect()
+    }
+
+    /// Returns the URL of the member in `dir`, which must serve plain HTTP.
+    pub(crate) fn url(&self, dir: &str) -> String {
+        format!("http://{}", self.api_address(dir))
     }
 
     /// Returns the host and port of the API of the member in `dir`.
@@ -196,26 +270,23 @@ impl Place {
 
     /// Like [`Place::post_bytes`], for any route.
     pub(crate) fn post_to(&self, dir: &str, path: &str, media: &str, body: &[u8]) -> (u16, Value) {
-        let address = self.api_address(dir);
-        let head = format!(
-            "POST {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
-             content-type: {media}\r\ncontent-length: {}\r\n\r\n",
+        let headers = format!(
+            "content-type: {media}\r\ncontent-length: {}\r\n",
             body.len()
         );
-        let mut stream = TcpStream::connect(address).expect("a member listens");
-        let request = [head.as_bytes(), body].concat();
-        stream.write_all(&request).expect("sent");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("answered");
-        let (head, body) = text.split_once("\r\n\r\n").expect("a head and a body");
-        let status = head.split(' ').nth(1).and_then(|word| word.parse().ok());
-        let body = serde_json::from_str(body).expect("JSON");
-        (status.expect("a status"), body)
+        let response = exchange(
+            &self.api_address(dir),
+            &format!("POST {path}"),
+            &headers,
+            body,
+        );
+        let (status, body) = status_and_body(&response);
+        (status, serde_json::from_str(body).expect("JSON"))
     }
 
     /// Runs a command that must succeed, and returns its JSON output.
-    pub(crate) fn json(&self, args: &[&str]) -> Value {
-        let text = self.done(&[args, &["-o", "json"]].concat());
+    pub(crate) fn json(&self, args: &(impl Arguments + ?Sized)) -> Value {
+        let text = self.done(&[args.to_list(), vec!["-o", "json"]].concat());
         serde_json::from_str(&text).expect("a document")
     }
 
@@ -227,9 +298,9 @@ impl Place {
 
     /// Waits until exactly `count` of the members that `args` selects are reachable and have the
     /// same height and digest, and returns both.
-    pub(crate) fn agree(&self, args: &[&str], count: usize) -> (u64, String) {
+    pub(crate) fn agree(&self, args: &(impl Arguments + ?Sized), count: usize) -> (u64, String) {
         self.until("members that agree", || {
-            let status = self.json(&[args, &["status"]].concat());
+            let status = self.json(&[args.to_list(), vec!["status"]].concat());
             let members = status["members"].as_array().expect("a list").iter();
             let up: Vec<&Value> = members.filter(|m| m["reachable"] == true).collect();
             let tips: BTreeSet<(u64, String)> = up.iter().map(|member| tip(member)).collect();
@@ -260,10 +331,10 @@ impl Place {
     }
 
     /// Starts the member in `dir` with more arguments, without waiting until it responds.
-    pub(crate) fn launch(&self, dir: &str, more: &[&str]) -> Running {
+    pub(crate) fn launch(&self, dir: &str, more: &(impl Arguments + ?Sized)) -> Running {
         let log = File::create(self.log_file(dir));
         let started = self
-            .program(&[&["start", "--dir", dir], more].concat())
+            .program(&[&["start", "--dir", dir], &more.to_list()[..]].concat())
             .stderr(log.expect("a file"))
             .stdout(Stdio::null())
             .spawn();
@@ -310,6 +381,18 @@ pub(crate) fn code(output: &Output) -> i32 {
     output.status.code().expect("no signal ended the process")
 }
 
+pub(crate) fn out(output: &Output) -> &str {
+    str::from_utf8(&output.stdout).expect("text")
+}
+
+/// Runs `command` to its end, with `input` as its standard input.
+pub(crate) fn with_input(command: &mut Command, input: &str) -> Output {
+    let mut file = tempfile::tempfile().expect("a file");
+    file.write_all(input.as_bytes()).expect("written");
+    file.rewind().expect("a file");
+    command.stdin(file).output().expect("the program runs")
+}
+
 pub(crate) fn err(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).expect("text")
 }
@@ -323,6 +406,45 @@ pub(crate) fn assert_messages(messages: &str, exit: i32, expected: &str) {
     } else {
         assert_error(messages, expected);
     }
+}
+
+pub(crate) fn apis(urls: &[String]) -> Vec<Api> {
+    urls.iter()
+        .map(|url| Api::new(url).expect("a URL"))
+        .collect()
+}
+
+/// Returns a client with the default options.
+pub(crate) fn connect(genesis: &Genesis, apis: Vec<Api>, key: SecretKey) -> Client {
+    let trust = TrustRoot::of(genesis).expect("a valid genesis file");
+    let members = Arc::new(HttpTransport(apis));
+    Client::new(members, trust, &genesis.parameters, key, Options::default())
+}
+
+/// Sends one HTTP request, such as `GET /livez`, and returns the whole response. Each of the
+/// `headers` ends with a line break.
+pub(crate) fn exchange(address: &str, request: &str, headers: &str, body: &[u8]) -> String {
+    let head =
+        format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{headers}\r\n");
+    let mut stream = TcpStream::connect(address).expect("a member listens");
+    stream
+        .write_all(&[head.as_bytes(), body].concat())
+        .expect("sent");
+    std::io::read_to_string(stream).expect("a response")
+}
+
+pub(crate) fn status_and_body(response: &str) -> (u16, &str) {
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
+    let status = head.split(' ').nth(1).and_then(|word| word.parse().ok());
+    (status.expect("a status"), body)
+}
+
+/// Returns the body at `url`, which is empty if nobody responds.
+pub(crate) fn curl(url: &str) -> String {
+    let output = Command::new("curl")
+        .args(["--silent", "--noproxy", "*", url])
+        .output();
+    out(&output.expect("curl runs")).to_owned()
 }
 
 /// Sends the signal called `name` to the process `id`.
@@ -382,17 +504,25 @@ pub(crate) struct Dev(pub(crate) Running);
 impl Dev {
     /// Resumes the ledger in `place`, or founds one. A new ledger has the default number of members
     /// for tests, unless `more` has `--members` or `--names`.
-    pub(crate) fn start(place: &Place, more: &[&str]) -> Self {
-        let has_size = more.contains(&"--members") || more.contains(&"--names");
+    pub(crate) fn start(place: &Place, more: &(impl Arguments + ?Sized)) -> Self {
+        let options = more.to_list();
+        let has_size = options.contains(&"--members") || options.contains(&"--names");
         if !has_size && !place.path("ledger").exists() {
             return Self::with_members(place, consortium_testing::members(), more);
         }
-        Self::run(place.program(&[&["dev", "--dir", "ledger"], more].concat()))
+        Self::run(place.program(&[&["dev", "--dir", "ledger"], &more.to_list()[..]].concat()))
     }
 
     /// Founds a ledger of `count` members.
-    pub(crate) fn with_members(place: &Place, count: usize, more: &[&str]) -> Self {
-        Self::start(place, &[&["--members", &count.to_string()], more].concat())
+    pub(crate) fn with_members(
+        place: &Place,
+        count: usize,
+        more: &(impl Arguments + ?Sized),
+    ) -> Self {
+        Self::start(
+            place,
+            &[&["--members", &count.to_string()], &more.to_list()[..]].concat(),
+        )
     }
 
     /// Starts a `dev` command, and waits until the ledger is ready.
@@ -415,51 +545,6 @@ impl Dev {
         let members = cluster["members"].as_array().expect("a list").iter();
         let ids = members.map(|member| member["pid"].as_u64().expect("a pid"));
         ids.map(|id| u32::try_from(id).expect("a pid")).collect()
-    }
-}
-
-/// Concurrent `submit` commands, and the results that they have printed.
-pub(crate) struct Load {
-    clients: Vec<(Running, BufReader<std::process::ChildStdout>)>,
-    results: Vec<Value>,
-}
-
-impl Load {
-    /// Starts `clients` clients with `count` submissions each; `name` makes their keys different.
-    pub(crate) fn start(place: &Place, name: &str, clients: usize, count: usize) -> Self {
-        let start = |client: usize| {
-            let key = format!("{name}-{client}");
-            let mut input = tempfile::tempfile().expect("a file");
-            for number in 0..count {
-                writeln!(input, "put {key}-{number} value-{number}").expect("written");
-            }
-            std::io::Seek::rewind(&mut input).expect("a file");
-            let args = [
-                "submit", "--dir", "ledger", "--key", &key, "-o", "json", "-",
-            ];
-            let mut command = place.program(&args);
-            let started = command.stdin(input).stdout(Stdio::piped()).spawn();
-            let mut child = started.expect("the process starts");
-            let lines = BufReader::new(child.stdout.take().expect("piped"));
-            (Running(child), lines)
-        };
-        let clients = (0..clients).map(start).collect();
-        let results = Vec::new();
-        Self { clients, results }
-    }
-
-    /// Waits until every client has exited successfully, and returns all results.
-    pub(crate) fn finish(mut self) -> Vec<Value> {
-        for (mut client, lines) in self.clients {
-            for line in lines.lines() {
-                let line = line.expect("text");
-                self.results
-                    .push(serde_json::from_str(&line).expect("JSON"));
-            }
-            let ended = client.0.wait().expect("the process exits");
-            assert!(ended.success(), "a client exited with {ended}");
-        }
-        self.results
     }
 }
 

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Place, Running};
+use crate::support::{Arguments, Place, Running};
 
 /// The running members of a ledger, each with the name of its directory.
 pub(crate) struct Ledger {
@@ -52,11 +52,12 @@ impl Ledger {
     }
 
     pub(crate) fn api(&self, name: &str) -> String {
-        format!("http://{}", self.place.api_address(name))
+        self.place.url(name)
     }
 
-    pub(crate) fn done(&self, args: &[&str]) -> Value {
-        self.place.json(&[args, &["--api", &self.apis()]].concat())
+    pub(crate) fn done(&self, args: &(impl Arguments + ?Sized)) -> Value {
+        self.place
+            .json(&[args.to_list(), vec!["--api", &self.apis()]].concat())
     }
 
     pub(crate) fn write(&mut self, count: u32) {

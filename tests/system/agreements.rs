@@ -1,19 +1,14 @@
 //! Agreements through the commands, the events and the Rust client, against running members.
 
-use std::fs;
-use std::sync::Arc;
 use std::time::Duration;
 
 use consortium::api::EventFilter;
 use consortium::application::records::{Agreement, Condition, Proposal, Transaction};
-use consortium::blocks::Genesis;
-use consortium::client::{
-    AgreementEvent, AgreementStep, Api, Client, HttpTransport, Members, Options, TrustRoot,
-};
+use consortium::client::{AgreementEvent, AgreementStep, Client, Members, TrustRoot};
 use consortium::crypto::Digest;
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, code};
+use crate::support::{Dev, Place, apis, code};
 
 fn words(line: &str) -> Vec<&str> {
     let words = ["--dir", "ledger"].into_iter().chain(line.split(' '));
@@ -110,9 +105,9 @@ fn three_parties(place: &Place) {
     ] {
         assert!(proved.contains(fact), "{fact}: {proved}");
     }
-    let proof = fs::read_to_string(place.path("p")).expect("it was written");
+    let proof = place.read("p");
     let forged = proof.replace(&hex::encode("chairs"), &hex::encode("tables"));
-    fs::write(place.path("forged"), forged).expect("written");
+    place.write("forged", forged);
     assert_eq!(code(&place.run(&[&verify[..], &["forged"]].concat())), 4);
 
     let followed = steps(place, "--prefix orders/", 3);
@@ -260,32 +255,8 @@ fn confidential(place: &Place) {
 }
 
 async fn rust_client(place: &Place) {
-    let read = |name: &str| fs::read_to_string(place.path(name)).expect("it exists");
-    let genesis = Genesis::from_json(&read("ledger/genesis.json")).expect("a genesis file");
-    let cluster: Value = serde_json::from_str(&read("ledger/cluster.json")).expect("JSON");
-    let api = |member: &Value| Api::new(member["api"].as_str().expect("text")).expect("a URL");
-    let apis = Vec::from_iter(
-        cluster["members"]
-            .as_array()
-            .expect("a list")
-            .iter()
-            .map(api),
-    );
-    let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
-    let [alice, bob] = ["alice", "bob"].map(|name| {
-        let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
-        let (doors, secret) = (
-            Arc::new(HttpTransport(apis.clone())),
-            secret.expect("a key"),
-        );
-        Client::new(
-            doors,
-            rules.clone(),
-            &genesis.parameters,
-            secret,
-            Options::default(),
-        )
-    });
+    let rules = TrustRoot::of(&place.genesis()).expect("a valid genesis file");
+    let [alice, bob] = ["alice", "bob"].map(|name| place.client_of(name));
     let order = Transaction::default().put("rust/1", "a").delete("rust/0");
     let with_bob = |terms| Proposal::new(["bob".parse().expect("a name")].into(), 3600, terms);
     let proposed = alice.propose(with_bob(order.clone())).await;
@@ -297,7 +268,7 @@ async fn rust_client(place: &Place) {
         .only_if("rust/0", Condition::Version(0));
     let proposal = with_bob(order.clone());
 
-    let members = Members::new(apis, Duration::from_secs(60));
+    let members = Members::new(apis(&place.urls()), Duration::from_secs(60));
     let filter = EventFilter::new("rust/", None).for_party("bob".parse().expect("a name"));
     let mut events = members.events(0).only(filter).verified(&rules);
     let mut next = async || AgreementEvent::of(&events.next().await.expect("an event"));

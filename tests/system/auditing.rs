@@ -158,13 +158,7 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     assert_has(&said, r#"with the result "done (updated)"."#);
     let value = "x".repeat(500);
     let lines = (0..BULK_KEYS).map(|number| format!("put bulk/{number:04} {value}\n"));
-    fs::write(place.path("bulk"), lines.collect::<String>()).expect("written");
-    let input = fs::File::open(place.path("bulk")).expect("a file");
-    let bulk = place
-        .program(&words("submit - --dir ledger"))
-        .stdin(input)
-        .output();
-    assert_eq!(code(&bulk.expect("it runs")), 0);
+    place.feed("submit - --dir ledger", &lines.collect::<String>());
     let height = place.json(&words("submit put last one --dir ledger"))["height"].as_u64();
     place.until("the archive has everything", || {
         let archived = place.json(&words("archive backup --dir ledger/alice"));
@@ -347,7 +341,7 @@ fn a_proof_file_shows_another_record_only_on_request() {
         place.done(&words(&format!("submit put deal/1 asked {ONLINE}")));
         place.done(&words(&format!("submit put deal/2 other {ONLINE}")));
         let shows_other = || {
-            let file = fs::read_to_string(place.path("saved.proof")).expect("written");
+            let file = place.read("saved.proof");
             fs::remove_file(place.path("saved.proof")).expect("removed");
             file.contains(&hex::encode("other"))
         };

@@ -5,13 +5,11 @@
 //! Elsewhere: the same inside one process (`node`), under faults (`sim`).
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::{
-    Dev, Place, Running, assert_error, code, err, signal, want_checkpoint, with_changed,
+    Dev, Place, Running, assert_error, code, err, exchange, signal, want_checkpoint, with_changed,
 };
 use serde_json::Value;
 
@@ -35,7 +33,7 @@ fn start(place: &Place) -> Dev {
         "4096",
     ];
     place.found(&words);
-    let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
+    let genesis = place.read("ledger/genesis.json");
     let genesis: Value = serde_json::from_str(&genesis).expect("JSON");
     let rules = &genesis["parameters"]["checkpoints"];
     assert_eq!(
@@ -68,17 +66,12 @@ fn load(place: &Place, name: &str, count: usize) {
 
 /// Puts `count` large values under so many keys, at the members that `at` names.
 fn load_keys(place: &Place, at: &[&str], name: &str, (count, keys): (usize, usize)) {
-    let mut command = place.program(&[&["submit", "--key", name, "-"], at].concat());
-    let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
-    let mut child = child.expect("it starts");
-    let mut input = child.stdin.take().expect("piped");
-    for number in 0..count {
+    let lines = (0..count).map(|number| {
         let value = format!("{number:x}").repeat(VALUE);
-        let line = format!("put {name}-{} {}\n", number % keys, &value[..VALUE]);
-        input.write_all(line.as_bytes()).expect("it reads");
-    }
-    drop(input);
-    assert!(child.wait().expect("it ends").success());
+        format!("put {name}-{} {}\n", number % keys, &value[..VALUE])
+    });
+    let command = [&["submit", "--key", name, "-"], at].concat();
+    place.feed(&command, &String::from_iter(lines));
 }
 
 /// The lowest number of a log file of the member in `dir`.
@@ -342,12 +335,7 @@ fn members_checkpoint_prune_and_start_behind_it() {
 
 /// What the member's door answers to a request: the whole text.
 fn ask(place: &Place, member: &str, request: &str) -> String {
-    let mut stream = TcpStream::connect(place.api_address(member)).expect("it listens");
-    let text = format!("{request} HTTP/1.1\r\nhost: door\r\nconnection: close\r\n\r\n");
-    stream.write_all(text.as_bytes()).expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
-    answer
+    exchange(&place.api_address(member), request, "", &[])
 }
 
 /// A member that bootstraps, as its row says; nothing before it does.

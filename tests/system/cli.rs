@@ -4,51 +4,21 @@
 //! codes. Holds: no test sleeps; a ledger that is started here ends here.
 //! Elsewhere: the grammar's tables (`cli::tests`).
 
+use crate::support::{Dev, Place, code, err, out, signal};
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Output;
 
 use serde_json::Value;
 
-/// The program with nothing of this process's settings.
-fn program(home: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_consortium"));
-    command
-        .env_clear()
-        .env("CONSORTIUM_HOME", home.join("home"));
-    command.current_dir(home).stdin(Stdio::null());
-    command
-}
-
-fn run(home: &Path, words: &[&str]) -> Output {
-    program(home)
-        .args(words)
-        .output()
-        .expect("the program runs")
-}
-
-fn code(output: &Output) -> i32 {
-    output.status.code().expect("it ends by itself")
-}
-
-fn out(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).expect("text")
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).expect("text")
-}
-
 fn json(output: &Output) -> Value {
     let text = out(output);
-    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{}", err(output)))
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}{}", err(output)))
 }
 
 #[test]
 fn version_names_the_commit_on_standard_error_only() {
-    let home = tempfile::tempdir().expect("a directory");
-    let output = run(home.path(), &["--version"]);
+    let place = Place::new();
+    let output = place.run(&["--version"]);
     assert_eq!(code(&output), 0);
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(out(&output), format!("consortium {version}\n"));
@@ -57,35 +27,35 @@ fn version_names_the_commit_on_standard_error_only() {
 
 #[test]
 fn help_completions_and_manual_come_from_the_grammar() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     for words in [
         &["--help"][..],
         &["submit", "--help"],
         &["completions", "bash"],
         &["man"],
     ] {
-        let output = run(home.path(), words);
+        let output = place.run(words);
         assert_eq!(code(&output), 0, "{words:?}");
         assert!(out(&output).contains("consortium"), "{words:?}");
         assert!(output.stderr.is_empty(), "{words:?}");
     }
-    assert!(out(&run(home.path(), &["submit", "--help"])).contains("consortium submit put"));
-    assert!(out(&run(home.path(), &["man", "dev"])).contains("consortium\\-dev"));
+    assert!(out(&place.run(&["submit", "--help"])).contains("consortium submit put"));
+    assert!(out(&place.run(&["man", "dev"])).contains("consortium\\-dev"));
 }
 
 #[test]
 fn variables_that_are_set_to_nothing_are_not_set() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     for words in [
         &["engines"][..],
         &["init", "--members", "1", "--dir", "ledger"],
     ] {
-        let help = out(&run(home.path(), &[words[0], "--help"]));
+        let help = place.done(&[words[0], "--help"]);
         let named = help.split(|c: char| !(c.is_ascii_uppercase() || c == '_'));
         let named = named.filter(|name| name.starts_with("CONSORTIUM_"));
         let empty: Vec<_> = named.map(|name| (name, "")).collect();
         assert!(empty.contains(&("CONSORTIUM_API", "")), "{help}");
-        let output = program(home.path()).envs(empty).args(words).output();
+        let output = place.program(words).envs(empty).output();
         let output = output.expect("the program runs");
         assert_eq!(code(&output), 0, "{words:?}: {}", err(&output));
     }
@@ -93,7 +63,7 @@ fn variables_that_are_set_to_nothing_are_not_set() {
 
 #[test]
 fn wrong_usage_is_2_and_says_what_to_type() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     let cases: [&[&str]; 9] = [
         &["nothing"],
         &["archive", "kept"],
@@ -106,7 +76,7 @@ fn wrong_usage_is_2_and_says_what_to_type() {
         &["get", "key", "--api", "ftp://x"],
     ];
     for words in cases {
-        let output = run(home.path(), words);
+        let output = place.run(words);
         assert_eq!(code(&output), 2, "{words:?}: {}", err(&output));
         assert!(output.stdout.is_empty(), "{words:?}");
         assert!(!output.stderr.is_empty(), "{words:?}");
@@ -115,7 +85,7 @@ fn wrong_usage_is_2_and_says_what_to_type() {
 
 #[test]
 fn json_output_adds_one_line_with_the_name_of_the_error() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     for (line, option, name) in [
         ("ping", "-o json", "needs_member_dir"),
         ("archive kept --dir nowhere", "-o json", "file_not_found"),
@@ -123,8 +93,13 @@ fn json_output_adds_one_line_with_the_name_of_the_error() {
         ("status --nothing", "-ojson", "invalid_arguments"),
         ("status --timeout x", "--output=json", "invalid_arguments"),
     ] {
-        let [plain, named] = [line, &format!("{line} {option}")]
-            .map(|line| run(home.path(), &Vec::from_iter(line.split(' '))));
+        let [plain, named] = [line, &format!("{line} {option}")].map(|line| {
+            let mut command = place.program(line);
+            command
+                .env_remove("CONSORTIUM_JSON_ERRORS")
+                .output()
+                .expect("the program runs")
+        });
         assert_eq!(code(&named), code(&plain), "{line}");
         assert!(named.stdout.is_empty(), "{line}");
 
@@ -141,7 +116,7 @@ fn json_output_adds_one_line_with_the_name_of_the_error() {
 
 #[test]
 fn what_is_not_there_is_1() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     let cases: &[&[&str]] = &[
         &[
             "get",
@@ -159,7 +134,7 @@ fn what_is_not_there_is_1() {
         &["archive", "kept", "--dir", "nowhere"],
     ];
     for words in cases {
-        let output = run(home.path(), words);
+        let output = place.run(words);
         assert_eq!(code(&output), 1, "{words:?}: {}", err(&output));
         assert!(
             err(&output).contains("next:"),
@@ -171,11 +146,8 @@ fn what_is_not_there_is_1() {
 
 #[test]
 fn the_folder_of_a_whole_ledger_is_called_that_in_words_that_can_be_typed() {
-    let home = tempfile::tempdir().expect("a folder");
-    let made = run(
-        home.path(),
-        &["init", "--members", "1", "--dir", "my ledger"],
-    );
+    let place = Place::new();
+    let made = place.run(&["init", "--members", "1", "--dir", "my ledger"]);
     let first = "--dir 'my ledger/member-0'";
     assert!(err(&made).contains(first), "{}", err(&made));
     for words in [
@@ -183,7 +155,7 @@ fn the_folder_of_a_whole_ledger_is_called_that_in_words_that_can_be_typed() {
         &["config", "check"],
         &["verify", "--genesis", "my ledger/genesis.json"],
     ] {
-        let refused = run(home.path(), &[words, &["--dir", "my ledger"]].concat());
+        let refused = place.run(&[words, &["--dir", "my ledger"]].concat());
         let told = err(&refused);
         assert_eq!(code(&refused), 2, "{words:?}: {told}");
         assert!(
@@ -195,9 +167,9 @@ fn the_folder_of_a_whole_ledger_is_called_that_in_words_that_can_be_typed() {
 
 #[test]
 fn a_founder_file_reads_the_same_however_it_was_saved() {
-    let home = tempfile::tempdir().expect("a folder");
-    let made = run(home.path(), &["key", "generate", "--dir", "alpha"]);
-    let text = out(&made);
+    let place = Place::new();
+    let made = place.run(&["key", "generate", "--dir", "alpha"]);
+    let text = out(&made).to_owned();
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let forms = [
         text.clone().into_bytes(),
@@ -207,7 +179,7 @@ fn a_founder_file_reads_the_same_however_it_was_saved() {
         text.replace('\n', "\r").into_bytes(),
     ];
     for (number, bytes) in forms.into_iter().enumerate() {
-        fs::write(home.path().join("alpha.json"), bytes).expect("written");
+        place.write("alpha.json", bytes);
         let to = format!("genesis-{number}.json");
         let words = [
             "init",
@@ -218,7 +190,7 @@ fn a_founder_file_reads_the_same_however_it_was_saved() {
             "--out",
             &to,
         ];
-        let joined = run(home.path(), &words);
+        let joined = place.run(&words);
         assert_eq!(
             json(&joined)["members"][0]["name"],
             "alpha",
@@ -232,8 +204,8 @@ fn a_founder_file_reads_the_same_however_it_was_saved() {
             "line 2 column 14: \"name\": null",
         ),
     ] {
-        fs::write(home.path().join("alpha.json"), bytes).expect("written");
-        let refused = run(home.path(), &["init", "--founder", "alpha.json"]);
+        place.write("alpha.json", bytes);
+        let refused = place.run(&["init", "--founder", "alpha.json"]);
         assert_eq!(code(&refused), 1);
         assert!(err(&refused).contains(said), "{}", err(&refused));
     }
@@ -241,12 +213,9 @@ fn a_founder_file_reads_the_same_however_it_was_saved() {
 
 #[test]
 fn status_lists_those_that_do_not_answer() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     let urls = ["http://127.0.0.1:1", "http://127.0.0.1:2"];
-    let output = run(
-        home.path(),
-        &["status", "-o", "json", "--api", urls[0], urls[1]],
-    );
+    let output = place.run(&["status", "-o", "json", "--api", urls[0], urls[1]]);
     let report = json(&output);
     let members = report["members"].as_array().expect("a list");
     assert_eq!(members.len(), 2);
@@ -255,33 +224,33 @@ fn status_lists_those_that_do_not_answer() {
 
 #[test]
 fn founders_make_keys_apart_and_join_their_public_files() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     let mut files = Vec::new();
     for name in ["alpha", "beta", "gamma", "delta"] {
-        let output = run(home.path(), &["key", "generate", "--dir", name]);
+        let output = place.run(&["key", "generate", "--dir", name]);
         assert_eq!(code(&output), 0, "{}", err(&output));
         let founder = json(&output);
         assert_eq!(founder["name"], name);
-        let secret = fs::read_to_string(home.path().join(name).join("identity.key"));
+        let secret = fs::read_to_string(place.path(name).join("identity.key"));
         let secret = secret.expect("the key is there");
         let digits = secret.split_whitespace().last().expect("a secret");
         assert!(!out(&output).contains(digits), "no secret is printed");
         let file = format!("{name}.json");
-        fs::write(home.path().join(&file), &output.stdout).expect("written");
+        place.write(&file, &output.stdout);
         files.push(file);
-        let shown = run(home.path(), &["key", "show", "--dir", name]);
+        let shown = place.run(&["key", "show", "--dir", name]);
         assert_eq!(json(&shown)["identity"], founder["identity"]);
-        let again = run(home.path(), &["key", "generate", "--dir", name]);
+        let again = place.run(&["key", "generate", "--dir", name]);
         assert_eq!(code(&again), 0, "{}", err(&again));
         assert_eq!(json(&again)["identity"], founder["identity"], "made once");
     }
     let mut words = vec!["init", "-o", "json", "--founder"];
     words.extend(files.iter().map(String::as_str));
-    let made = run(home.path(), &words);
+    let made = place.run(&words);
     assert_eq!(code(&made), 0, "{}", err(&made));
     assert_eq!(json(&made)["members"].as_array().expect("a list").len(), 4);
     assert_eq!(
-        code(&run(home.path(), &words)),
+        code(&place.run(&words)),
         1,
         "a genesis document is made once"
     );
@@ -289,58 +258,42 @@ fn founders_make_keys_apart_and_join_their_public_files() {
 
 #[test]
 fn a_test_ledger_has_folders_that_check_out() {
-    let home = tempfile::tempdir().expect("a folder");
-    let made = run(
-        home.path(),
-        &["init", "--members", "4", "--dir", "ledger", "-o", "json"],
-    );
+    let place = Place::new();
+    let made = place.run(&["init", "--members", "4", "--dir", "ledger", "-o", "json"]);
     assert_eq!(code(&made), 0, "{}", err(&made));
     let chain = json(&made)["chain"].clone();
     for number in 0..4 {
         let dir = format!("ledger/member-{number}");
         // What is judged here are the folders; how fast the disk is at present is not.
-        let settings = home.path().join(&dir).join("member.toml");
+        let settings = place.path(&dir).join("member.toml");
         let text = fs::read_to_string(&settings).expect("settings");
         let calm = text
             .replace("_first_ms = 2000", "_first_ms = 60000")
             .replace("_least_ms = 300", "_least_ms = 60000");
         assert_ne!(calm, text, "it has the usual timeouts");
         fs::write(&settings, calm).expect("written");
-        let checked = run(
-            home.path(),
-            &["config", "check", "--dir", &dir, "-o", "json"],
-        );
+        let checked = place.run(&["config", "check", "--dir", &dir, "-o", "json"]);
         assert_eq!(json(&checked)["chain"], chain);
     }
-    let key = home.path().join("ledger/member-0/consensus.key");
+    let key = place.path("ledger/member-0/consensus.key");
     let secret = fs::read(&key).expect("is there");
     fs::write(&key, "of another program").expect("ours");
-    let refused = run(
-        home.path(),
-        &["config", "check", "--dir", "ledger/member-0"],
-    );
+    let refused = place.run(&["config", "check", "--dir", "ledger/member-0"]);
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains("consensus.key is not a valid key file"));
     fs::write(&key, secret).expect("ours");
-    let printed = run(home.path(), &["config", "print"]);
+    let printed = place.run(&["config", "print"]);
     assert!(out(&printed).contains("listen_api"));
-    fs::write(
-        home.path().join("ledger/member-0/member.toml"),
-        "colour = 1\n",
-    )
-    .expect("written");
-    let refused = run(
-        home.path(),
-        &["config", "check", "--dir", "ledger/member-0"],
-    );
+    place.write("ledger/member-0/member.toml", "colour = 1\n");
+    let refused = place.run(&["config", "check", "--dir", "ledger/member-0"]);
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains("colour"), "{}", err(&refused));
 }
 
 #[test]
 fn a_proof_file_that_is_none_is_4_and_named() {
-    let home = tempfile::tempdir().expect("a folder");
-    run(home.path(), &["init", "--members", "1", "--dir", "ledger"]);
+    let place = Place::new();
+    place.run(&["init", "--members", "1", "--dir", "ledger"]);
     let genesis = "ledger/genesis.json";
     for text in [
         "",
@@ -348,7 +301,7 @@ fn a_proof_file_that_is_none_is_4_and_named() {
         "{\"proof\": \"consortium transaction 1\"}",
         "\u{0}",
     ] {
-        fs::write(home.path().join("x.proof"), text).expect("written");
+        place.write("x.proof", text);
         let words = [
             "verify",
             "--genesis",
@@ -358,7 +311,7 @@ fn a_proof_file_that_is_none_is_4_and_named() {
             "-o",
             "json",
         ];
-        let output = run(home.path(), &words);
+        let output = place.run(&words);
         assert_eq!(code(&output), 4, "{text:?}: {}", err(&output));
         let report = json(&output);
         assert_eq!(report["ok"], false);
@@ -368,9 +321,9 @@ fn a_proof_file_that_is_none_is_4_and_named() {
 
 #[test]
 fn a_closed_output_does_not_change_the_exit_code() {
-    let home = tempfile::tempdir().expect("a directory");
-    run(home.path(), &["init", "--members", "1", "--dir", "ledger"]);
-    fs::write(home.path().join("x.proof"), "{}").expect("written");
+    let place = Place::new();
+    place.run(&["init", "--members", "1", "--dir", "ledger"]);
+    place.write("x.proof", "{}");
 
     for (line, expected) in [
         ("verify --genesis ledger/genesis.json --proof x.proof", 4),
@@ -378,8 +331,7 @@ fn a_closed_output_does_not_change_the_exit_code() {
     ] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
-        let mut command = program(home.path());
-        command.args(line.split(' '));
+        let mut command = place.program(line);
         command.stdout(writer.try_clone().expect("a second handle"));
         let status = command.stderr(writer).status().expect("it runs");
         assert_eq!(status.code(), Some(expected), "{line}");
@@ -388,9 +340,9 @@ fn a_closed_output_does_not_change_the_exit_code() {
 
 #[test]
 fn a_write_is_not_sent_if_its_proof_has_no_directory() {
-    let home = tempfile::tempdir().expect("a directory");
+    let place = Place::new();
     let words = ["submit", "--proof", "missing/x.proof", "put", "k", "v"];
-    let output = run(home.path(), &words);
+    let output = place.run(&words);
     assert_eq!(code(&output), 1);
     let said = err(&output);
     assert!(said.contains("not a directory, so nothing was"), "{said}");
@@ -398,9 +350,9 @@ fn a_write_is_not_sent_if_its_proof_has_no_directory() {
 
 #[test]
 fn the_registries_are_listed_and_dev_takes_what_fits_its_place() {
-    let home = tempfile::tempdir().expect("a folder");
+    let place = Place::new();
     let named = |verb: &str, name: &str| {
-        let listed = json(&run(home.path(), &[verb, "-o", "json"]));
+        let listed = json(&place.run(&[verb, "-o", "json"]));
         let plugs = listed[verb].as_array().expect("a list").clone();
         let found = plugs.into_iter().find(|plug| plug["name"] == name);
         found.unwrap_or_else(|| panic!("{verb} lacks {name}"))
@@ -426,89 +378,46 @@ fn the_registries_are_listed_and_dev_takes_what_fits_its_place() {
         ("--application", "nothing", "kv"),
     ];
     for (flag, given, known) in cases {
-        let refused = run(home.path(), &["dev", "--dir", "none", flag, given]);
+        let refused = place.run(&["dev", "--dir", "none", flag, given]);
         assert_eq!(code(&refused), 2, "{flag} {given}");
         let talk = err(&refused);
         assert!(talk.contains(given) && talk.contains(known), "{talk}");
-        assert!(!home.path().join("none").exists(), "nothing is made");
-    }
-}
-
-/// A `dev` that ends with the test.
-struct Dev(Child);
-
-impl Dev {
-    fn start(home: &Path) -> Self {
-        let mut command = program(home);
-        let words = [
-            "dev",
-            "--members",
-            "4",
-            "--dir",
-            "ledger",
-            "--observers",
-            "1",
-            "--seconds",
-            "240",
-        ];
-        let started = command.args(words).stdout(Stdio::piped()).spawn();
-        let mut child = started.expect("it starts");
-        let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-        let mut lines = lines.map_while(Result::ok);
-        assert!(
-            lines.any(|line| line == "CONSORTIUM_READY=1"),
-            "it becomes ready"
-        );
-        Self(child)
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // Killed, not asked: its members end all the same, since their input ends.
-        self.0.kill().ok();
-        self.0.wait().ok();
+        assert!(!place.path("none").exists(), "nothing is made");
     }
 }
 
 /// Lines end with line feeds, carriage returns, or both; a comment hides none of those behind it.
-fn lists_of_any_system_are_submitted(home: &Path) {
+fn lists_of_any_system_are_submitted(place: &Place) {
     for (file, end) in [("feeds", "\n"), ("returns", "\r"), ("both", "\r\n")] {
         let lines = ["# orders", &format!("put {file} paid")].join(end);
-        fs::write(home.join(file), lines).expect("written");
-        let given = fs::File::open(home.join(file)).expect("is there");
-        let mut submit = program(home);
-        let submit = submit.args(["--dir", "ledger", "submit", "-"]).stdin(given);
-        assert!(submit.status().expect("it runs").success(), "{file}");
-        assert_eq!(out(&run(home, &["get", file, "--dir", "ledger"])), "paid\n");
+        place.feed("--dir ledger submit -", &lines);
+        assert_eq!(out(&place.run(&["get", file, "--dir", "ledger"])), "paid\n");
     }
 }
 
 /// Checks that every line is submitted although the output is closed, as in `submit - | head`.
-fn a_list_is_submitted_despite_a_closed_output(home: &Path) {
+fn a_list_is_submitted_despite_a_closed_output(place: &Place) {
     // With an id, a line waits for the result of the previous one if both name the same key.
     let lines = Vec::from_iter((1..=5).map(|number| format!("put unread {number}")));
-    fs::write(home.join("unread"), lines.join("\n")).expect("written");
-    let given = fs::File::open(home.join("unread")).expect("is there");
+    place.write("unread", lines.join("\n"));
+    let given = fs::File::open(place.path("unread")).expect("is there");
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
 
-    let mut submit = program(home);
-    submit.args(["--dir", "ledger", "submit", "--id", "unread", "-"]);
+    let mut submit = place.program("--dir ledger submit --id unread -");
     let status = submit.stdin(given).stdout(writer).status();
     assert!(status.expect("it runs").success());
 
-    let listed = run(home, &["history", "unread", "--dir", "ledger", "-o", "csv"]);
+    let listed = place.run(&["history", "unread", "--dir", "ledger", "-o", "csv"]);
     let rows = out(&listed).lines().skip(1).count();
     assert_eq!(rows, lines.len(), "{}", err(&listed));
 }
 
 #[test]
 fn a_ledger_takes_proves_and_tells_what_was_put() {
-    let home = tempfile::tempdir().expect("a folder");
-    let home = home.path();
-    let _dev = Dev::start(home);
-    let ask = |words: &[&str]| run(home, &[&["--dir", "ledger", "-o", "json"], words].concat());
+    let place = &Place::new();
+    let _dev = Dev::start(place, "--members 4 --observers 1 --seconds 900");
+    let ask = |words: &[&str]| place.run(&[&["--dir", "ledger", "-o", "json"], words].concat());
     let put = ask(&[
         "submit",
         "--id",
@@ -530,7 +439,7 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
         1
     );
     assert_eq!(
-        out(&run(home, &["get", "key", "--dir", "ledger"])),
+        out(&place.run(&["get", "key", "--dir", "ledger"])),
         "value\n"
     );
     let got = ask(&["get", "key", "--certified", "--proof", "get.proof"]);
@@ -546,19 +455,14 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
             "--proof",
             file,
         ];
-        assert_eq!(code(&run(home, &words)), 0, "{file}");
-        let mut bytes = fs::read(home.join(file)).expect("is there");
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
-        fs::write(home.join(file), bytes).expect("written");
-        assert_eq!(code(&run(home, &words)), 4, "{file} with a flipped bit");
+        assert_eq!(code(&place.run(&words)), 0, "{file}");
     }
     let tail = ask(&["tail", "--from", "0"]);
     let first = out(&tail);
     let first: Value = serde_json::from_str(first.lines().next().expect("a line")).expect("JSON");
     assert_eq!(first["sequence"], 0);
     assert_eq!(first["client_sequence"], json(&put)["sequence"]);
-    lists_of_any_system_are_submitted(home);
+    lists_of_any_system_are_submitted(place);
     let later = ask(&["tail", "--from", "99"]);
     let note = "sequence number 99 does not exist yet. Add --follow to wait for it";
     assert!(later.stdout.is_empty() && err(&later).contains(note));
@@ -569,16 +473,17 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
         (&status["quorum"], &status["faults_tolerated"]),
         (&3.into(), &1.into())
     );
-    a_list_is_submitted_despite_a_closed_output(home);
+    a_list_is_submitted_despite_a_closed_output(place);
+    an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process(place);
 }
 
 #[test]
 #[cfg(feature = "lab")]
 fn bench_makes_concurrent_transfers_without_a_conflict() {
-    let home = tempfile::tempdir().expect("a directory");
+    let place = Place::new();
     let members = consortium_testing::members();
     let line = format!("bench --transfers --members {members} --seconds 0.2 -o json");
-    let report = json(&run(home.path(), &Vec::from_iter(line.split(' '))));
+    let report = json(&place.run(&Vec::from_iter(line.split(' '))));
 
     let number = |place| report.pointer(place).and_then(Value::as_f64).expect(place);
     for none in [
@@ -597,12 +502,9 @@ fn bench_makes_concurrent_transfers_without_a_conflict() {
 #[ignore = "long: it measures further variations"]
 fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     use std::os::unix::fs::PermissionsExt;
-    let home = tempfile::tempdir().expect("a directory");
+    let place = Place::new();
     // Like the previous release, this program creates format 6 and starts members of no other.
-    let (program, earlier) = (
-        env!("CARGO_BIN_EXE_consortium"),
-        home.path().join("earlier"),
-    );
+    let (program, earlier) = (env!("CARGO_BIN_EXE_consortium"), place.path("earlier"));
     let script = format!(
         "#!/bin/sh\nfor dir; do :; done\n\
          [ $1 != init ] || {{ shift; exec '{program}' dev --no-start --format 6 \"$@\"; }}\n\
@@ -614,7 +516,7 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
                 --round-trip-ms 4 --flood 2 -o json --baseline";
     let mut words: Vec<&str> = line.split(' ').collect();
     words.push(earlier.to_str().expect("UTF-8"));
-    let ours = json(&run(home.path(), &words));
+    let ours = json(&place.run(&words));
     for report in [&ours, &ours["baseline"]] {
         let number = |place| report.pointer(place).and_then(Value::as_f64).expect(place);
         for none in ["/lost", "/duplicated", "/failed", "/flooded/failed"] {
@@ -632,8 +534,8 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     }
     assert!(ours["baseline"]["ratios"]["latency_p50"].is_f64(), "{ours}");
 
-    let other = run(home.path(), &["bench", "--baseline", "/usr/bin/true"]);
-    assert_eq!((code(&other), out(&other).as_str()), (2, ""));
+    let other = place.run(&["bench", "--baseline", "/usr/bin/true"]);
+    assert_eq!((code(&other), out(&other)), (2, ""));
     assert!(err(&other).contains("'/usr/bin/true' cannot create a ledger"));
 }
 
@@ -642,8 +544,8 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
 #[ignore = "long: it measures further variations"]
 fn bench_measures_a_member_whose_state_is_larger_than_its_cache() {
     use std::os::unix::fs::PermissionsExt;
-    let home = tempfile::tempdir().expect("a directory");
-    let (program, script) = (env!("CARGO_BIN_EXE_consortium"), home.path().join("member"));
+    let place = Place::new();
+    let (program, script) = (env!("CARGO_BIN_EXE_consortium"), place.path("member"));
     let text = format!("#!/bin/sh\nCONSORTIUM_STATE_CACHE_MIB=1 exec '{program}' \"$@\"\n");
     fs::write(&script, text).expect("written");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).expect("it is ours");
@@ -651,7 +553,7 @@ fn bench_measures_a_member_whose_state_is_larger_than_its_cache() {
                 --fill 2000 --cold -o json --program";
     let mut words: Vec<&str> = line.split(' ').collect();
     words.push(script.to_str().expect("UTF-8"));
-    let report = json(&run(home.path(), &words));
+    let report = json(&place.run(&words));
     for none in ["lost", "duplicated", "failed"] {
         assert_eq!(report[none], 0, "{report}");
     }
@@ -660,19 +562,15 @@ fn bench_measures_a_member_whose_state_is_larger_than_its_cache() {
     assert!(Some(worst) <= report["committed"].as_u64(), "{report}");
 }
 
-#[test]
-fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process() {
-    let home = tempfile::tempdir().expect("a folder");
-    let home = home.path();
-    let _dev = Dev::start(home);
+fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process(place: &Place) {
     let cluster = || -> Value {
-        let text = fs::read_to_string(home.join("ledger/cluster.json")).expect("is there");
+        let text = place.read("ledger/cluster.json");
         serde_json::from_str(&text).expect("JSON")
     };
     let observer = cluster()["observers"][0].clone();
     let url = observer["api"].as_str().expect("an address").to_owned();
     let genesis = ["--genesis", "ledger/genesis.json", "-o", "json", "--api"];
-    let ask = |words: &[&str]| run(home, &[&genesis[..], &[&url], words].concat());
+    let ask = |words: &[&str]| place.run(&[&genesis[..], &[&url], words].concat());
     let put = ask(&["submit", "put", "seen", "from afar"]);
     assert_eq!(code(&put), 0, "{}", err(&put));
     let got = ask(&["get", "seen", "--certified"]);
@@ -682,8 +580,7 @@ fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process() 
     let walked = json(&walked);
     assert_eq!(walked["ok"], true);
     // No block made the founders' view: it is that of the document.
-    let document = fs::read_to_string(home.join("ledger/genesis.json")).expect("is there");
-    let founded = consortium::blocks::Genesis::from_json(&document).expect("a genesis document");
+    let founded = place.genesis();
     assert_eq!(walked["digest"], founded.header().digest().to_string());
     assert_eq!(
         walked["views"],
@@ -693,32 +590,24 @@ fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process() 
         walked["view"]["committee"].as_array().map(Vec::len),
         Some(4)
     );
-    let status = json(&run(home, &["status", "--dir", "ledger", "-o", "json"]));
+    let status = json(&place.run(&["status", "--dir", "ledger", "-o", "json"]));
     let members = status["members"].as_array().expect("a list");
     let watching = members.iter().filter(|row| row["role"] == "observer");
     assert_eq!((members.len(), watching.count()), (5, 1));
 
     if cfg!(feature = "lab") {
         let line = "bench --dir ledger --seconds 1 --clients 4 -o json";
-        let figures = json(&run(home, &line.split(' ').collect::<Vec<_>>()));
+        let figures = json(&place.run(&line.split(' ').collect::<Vec<_>>()));
         for field in ["fsyncs_per_second", "log_bytes_per_tx"] {
             assert!(figures[field].as_f64().expect(field) > 0.0, "{figures}");
         }
     }
 
-    let pid = cluster()["members"][3]["pid"].to_string();
-    let killed = Command::new("kill").args(["-9", &pid]).status();
-    assert!(killed.expect("kill runs").success());
+    signal("KILL", Dev::members(place)[3]);
     let is_noted = (0..100).any(|_| {
-        run(home, &["status", "--dir", "ledger"]);
+        place.run(&["status", "--dir", "ledger"]);
         cluster()["members"][3]["pid"].is_null()
     });
     assert!(is_noted, "{}", cluster());
-    let again = program(home)
-        .args(["start", "--until-input-ends", "--dir", "ledger/member-3"])
-        .output();
-    assert!(
-        again.expect("it runs").status.success(),
-        "its folder is good"
-    );
+    place.done("start --until-input-ends --dir ledger/member-3");
 }

@@ -1,6 +1,5 @@
 //! A member whose clock is years past its last run waits for its operator.
 
-use std::fs;
 use std::time::SystemTime;
 
 use consortium::blocks::{Genesis, time};
@@ -11,13 +10,13 @@ use crate::support::{Place, assert_error, code, err};
 fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
     let place = Place::new();
     let founder = place.done(&["key", "generate", "--dir", "alpha"]);
-    fs::write(place.path("alpha.json"), founder).unwrap();
+    place.write("alpha.json", founder);
     place.done(&["init", "--founder", "alpha.json"]);
-    let genesis = fs::read_to_string(place.path("genesis.json")).unwrap();
+    let genesis = place.read("genesis.json");
     let mut genesis = Genesis::from_json(&genesis).unwrap();
     genesis.founded_us = time::read("2016-01-01").unwrap();
-    fs::write(place.path("alpha/genesis.json"), genesis.to_json()).unwrap();
-    fs::write(place.path("alpha/clock.txt"), "2016-01-02").unwrap();
+    place.write("alpha/genesis.json", genesis.to_json());
+    place.write("alpha/clock.txt", "2016-01-02");
     let _member = place.start("alpha");
     let run = |line: &str| place.run(&Vec::from_iter(line.split(' ').chain(["--dir", "alpha"])));
 

@@ -7,18 +7,10 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use crate::forgetting::{holding, lose};
-use crate::support::{Dev, Place, assert_messages, code, err, with_changed};
+use crate::support::{Dev, Place, with_changed};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
-}
-
-/// Runs a command that must exit with `status`, and say `why`.
-#[track_caller]
-fn ends(place: &Place, line: &str, status: i32, why: &str) {
-    let output = place.run(&words(line));
-    assert_eq!(code(&output), status, "{line}: {}", err(&output));
-    assert_messages(&err(&output), status, why);
 }
 
 fn offline(command: &str, archive: &str) -> String {
@@ -55,62 +47,43 @@ fn each_member_makes_its_own_copy_and_serves_it() {
     // These values fill more than one pack and one batch.
     let long = |number: usize| format!("put i/26/long{number:02} {}\n", "x".repeat(100_000));
     let lines = String::from_iter((0..12).map(long)) + "put i/25 a\nput i/26/1 b\nput i/27 c\n";
-    fs::write(place.path("lines"), lines).expect("written");
-    let mut submit = place.program(&words(&at(0, "submit -")));
-    let submitted = submit
-        .stdin(fs::File::open(place.path("lines")).expect("a file"))
-        .output();
-    assert_eq!(code(&submitted.expect("it runs")), 0);
+    place.feed(&at(0, "submit -"), &lines);
     run(0, "submit put i/26/1 paid");
     level();
 
     let close = at(0, "space close i/26/ --archive zreo");
-    ends(place, &close, 1, "foreign_book: it has none");
+    place.says(&close, 1, "foreign_book: it has none");
     for (member, archive) in ["zero", "one", "two", "three"].into_iter().enumerate() {
         place.give_archive(&format!("ledger/member-{member}"), archive);
     }
 
-    ends(
-        place,
-        &at(0, "space close other/ --archive zero"),
-        1,
-        "no_space",
-    );
-    ends(
-        place,
-        &at(1, "space close i/26/ --archive one"),
-        1,
-        "denied",
-    );
-    ends(
-        place,
+    place.says(&at(0, "space close other/ --archive zero"), 1, "no_space");
+    place.says(&at(1, "space close i/26/ --archive one"), 1, "denied");
+    place.says(
         &at(0, "space close i/26/ --archive zero"),
         0,
         "runs `consortium space close i/26/`",
     );
     level();
-    ends(
-        place,
+    place.says(
         &at(0, "space close i/ --archive zero"),
         1,
         "closing_overlaps: overlaps the closed prefix i/26/",
     );
-    ends(place, &at(2, "submit put i/26/2 late"), 1, "closed");
+    place.says(&at(2, "submit put i/26/2 late"), 1, "closed");
     assert!(warnings(place, 1).contains("1 closed prefix waits for this member's copy"));
     assert!(!warnings(place, 0).contains("closed prefix"));
 
     // A book goes neither to another member's archive nor to a mistyped one.
     place.give_archive("ledger/member-1", "zero");
-    ends(
-        place,
+    place.says(
         &at(1, "space close i/26/ --archive zero"),
         1,
         "foreign_book: has the copy of member-0",
     );
     fs::remove_file(place.path("ledger/member-1/books.json")).expect("a list");
     place.give_archive("ledger/member-1", "one");
-    ends(
-        place,
+    place.says(
         &at(0, "space close i/26/ --archive zreo"),
         1,
         "foreign_book: own archive",
@@ -132,20 +105,17 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         pack,
         |bytes| bytes[100] ^= 1,
         || {
-            ends(
-                place,
+            place.says(
                 &offline("verify", "zero"),
                 4,
                 "verification_failed: it is damaged",
             );
-            ends(
-                place,
+            place.says(
                 &offline("get i/26/long11", "zero"),
                 4,
                 "invalid_archive: it is damaged",
             );
-            ends(
-                place,
+            place.says(
                 &at(0, "space close i/26/ --archive zero"),
                 0,
                 "is being repaired",
@@ -168,8 +138,8 @@ fn each_member_makes_its_own_copy_and_serves_it() {
     for member in [0, 2, 3] {
         fs::remove_file(place.path(&format!("ledger/member-{member}/books.json"))).expect("a list");
     }
-    ends(place, &at(2, "get i/26/1"), 1, "closed: /zero");
-    ends(place, &at(2, "get i/26/never"), 1, "closed: no usable copy");
+    place.says(&at(2, "get i/26/1"), 1, "closed: /zero");
+    place.says(&at(2, "get i/26/never"), 1, "closed: no usable copy");
 
     // A listing that leaves out the closed keys fails in every format, unless that is asked for.
     for format in ["table", "json", "csv"] {
@@ -255,8 +225,7 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         place.json(&verify)["proof"]["page"]["entries"][0]["value"],
         "paid"
     );
-    ends(
-        place,
+    place.says(
         &offline("get i/26/never --proof p", "late"),
         1,
         "absent: is proved absent",
@@ -280,7 +249,7 @@ fn closed_values_can_be_decrypted_and_erased() {
     ));
     for option in ["--dry-run", "--vote"] {
         let line = format!("space close {space}1 {option} --dir ledger");
-        ends(place, &line, 1, "must_close_whole_space");
+        place.says(&line, 1, "must_close_whole_space");
     }
     assert_eq!(
         run(&format!("space close {space} --archive books"))["phase"],
@@ -304,8 +273,7 @@ fn closed_values_can_be_decrypted_and_erased() {
     run("submit put p/Eve Eve-Example");
     lose(&place.path("ledger"), b"Eve-Example", 2);
     let close = "space close p/ --archive books";
-    ends(
-        place,
+    place.says(
         &format!("{close} --dir ledger"),
         1,
         "book_incomplete: 1 in all, the first under the key p/Eve",
@@ -320,10 +288,9 @@ fn closed_values_can_be_decrypted_and_erased() {
             .then_some(())
     });
     assert_eq!(read("get p/Bea"), "Bea-Example\n");
-    ends(place, &offline("get p/Ada", "books"), 1, "forgotten");
-    ends(place, &offline("get p/Eve", "books"), 1, "not_archived");
-    ends(
-        place,
+    place.says(&offline("get p/Ada", "books"), 1, "forgotten");
+    place.says(&offline("get p/Eve", "books"), 1, "not_archived");
+    place.says(
         &offline("verify", "books"),
         1,
         "incomplete: lacks 1 of the forgettable values",
@@ -344,12 +311,7 @@ fn closed_values_can_be_decrypted_and_erased() {
         )));
         place.done(&words(&command));
         assert_eq!(holding(&place.path("books"), value.as_bytes()).len(), 0);
-        ends(
-            place,
-            &offline(&format!("get p/{name}"), "books"),
-            1,
-            "forgotten",
-        );
+        place.says(&offline(&format!("get p/{name}"), "books"), 1, "forgotten");
     }
     assert_eq!(read("get p/Dot"), "Dot-Example\n");
 }
@@ -363,7 +325,7 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
 
     let rulebook = "edition = 2\n[spaces.bills]\nowner = 'alice'\nwriters = ['bob']\n\
                     key = '{order}/{number}'\nfields = { order = 'text', number = 'integer' }\n";
-    fs::write(place.path("rulebook.toml"), rulebook).expect("written");
+    place.write("rulebook.toml", rulebook);
     for member in ["alice", "bob"] {
         run(member, "rulebook propose rulebook.toml");
     }
@@ -375,7 +337,7 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
 
     for option in ["--dry-run", "--force", "--vote"] {
         let close = at("alice", &format!("space close bills/HQ/ {option}"));
-        ends(place, &close, 1, "closing_unsafe: bills/HQ/2026/01/1");
+        place.says(&close, 1, "closing_unsafe: bills/HQ/2026/01/1");
     }
 
     // One whole order needs no option, and neither does a consent.
@@ -392,14 +354,12 @@ fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     let _dev = Dev::start(place, &["--names", "alice,bob"]);
     let at = |member: &str, line: &str| format!("{line} --dir ledger/{member}");
     let run = |member: &str, line: &str| place.json(&words(&at(member, line)));
-    let says = |member: &str, line: &str, status, why| ends(place, &at(member, line), status, why);
+    let says = |member: &str, line: &str, status, why| {
+        place.says(&at(member, line), status, why);
+    };
     let write = |key: &str| format!("submit put {key} due --as bob");
 
-    fs::write(
-        place.path("rules"),
-        "known = 'get(\"packs/\" + new.id) != null'",
-    )
-    .expect("written");
+    place.write("rules", "known = 'get(\"packs/\" + new.id) != null'");
     run("alice", "space create packs/ --writers alice,bob");
     run("bob", "space create bills/ --writers bob --rules rules");
     for key in ["packs/2026/1", "packs/2027/1"] {

@@ -11,7 +11,7 @@ use crate::support::{Place, assert_error, code, err, with_changed};
 fn founded() -> Place {
     let place = Place::new();
     let public = place.done(&["key", "generate", "--dir", "alice"]);
-    fs::write(place.path("alice.json"), public).expect("written");
+    place.write("alice.json", public);
     place.done(&[
         "init",
         "--founder",

@@ -5,14 +5,12 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use consortium::blocks::Genesis;
 use consortium::client::entries::Entries;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium_datadir::keys;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::support::{Place, Running};
+use crate::support::{Place, Running, apis, connect};
 
 const RULEBOOK: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -45,20 +43,10 @@ impl Bank {
     }
 
     fn entries(&self) -> Entries {
-        let dir = self.place.path(self.dir);
-        let genesis = fs::read_to_string(dir.join("genesis.json")).expect("a file");
-        let genesis = Genesis::from_json(&genesis).expect("a genesis file");
-
+        let key = keys::identity(&self.place.path(self.dir)).expect("a key");
         let _inside = self.runtime.enter();
-        let url = format!("http://{}", self.place.api_address(self.dir));
-        let client = Client::new(
-            Arc::new(HttpTransport(vec![Api::new(&url).expect("an address")])),
-            TrustRoot::of(&genesis).expect("a valid genesis"),
-            &genesis.parameters,
-            keys::identity(&dir).expect("a key"),
-            Options::default(),
-        );
-        client.entries()
+        let members = apis(&[self.place.url(self.dir)]);
+        connect(&self.place.genesis_in(self.dir), members, key).entries()
     }
 
     /// Makes concurrent transfers under the prefix of `year`, and kills the member among them.
@@ -186,7 +174,7 @@ fn the_sum_of_all_balances_outlasts_concurrent_transfers_kills_a_closing_and_a_r
     let identity = bank.place.path("ledger/bank/identity.key");
     fs::copy(identity, bank.place.path("new/identity.key")).expect("copied");
     let founder = bank.done("key generate --dir new --name bank");
-    fs::write(bank.place.path("new.json"), founder).expect("written");
+    bank.place.write("new.json", founder);
     bank.place.open_api("new");
     let founders = "--founder new.json --out new/genesis.json";
     bank.done(&format!(

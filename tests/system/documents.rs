@@ -595,7 +595,7 @@ fn an_interrupted_write_is_finished_by_repeating_it(ledger: &Ledger, log: &str) 
     let put = format!("{put} --attach scan=log --store files --as alice");
 
     // The first attempt stores the document, but cannot upload the erasable field.
-    let member = format!("http://{}", place.api_address("ledger/alice"));
+    let member = place.url("ledger/alice");
     let losing = Liar::asking(&member, "/v1/forgettable", "/v1/unknown");
     let first = format!(
         "{put} --dir ledger --genesis ledger/genesis.json --api {} --no-discovery",

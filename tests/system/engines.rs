@@ -86,7 +86,7 @@ fn first_write_is_proved(flags: &str) {
     let verify = format!("{VERIFY} --proof p");
     let verified = place.json(&words(&verify));
     let folder = place.json(&words(&format!("{VERIFY} --dir ledger/member-0")));
-    let text = fs::read_to_string(place.path("p")).expect("is there");
+    let text = place.read("p");
     let proof: Value = serde_json::from_str(&text).expect("JSON");
     let is_chance = flags.contains("snowball");
     for answer in [
@@ -102,7 +102,7 @@ fn first_write_is_proved(flags: &str) {
     } else {
         "\"height\": "
     };
-    fs::write(place.path("p"), text.replace(field, &format!("{field}1"))).expect("written");
+    place.write("p", text.replace(field, &format!("{field}1")));
     assert_eq!(code(&place.run(&words(&verify))), 4, "a changed proof");
 }
 
@@ -248,7 +248,7 @@ fn the_lab_compares_as_json_csv_and_picture() {
     ));
     let messages = |row: usize| report["engines"][row]["messages"].as_f64().expect("a mean");
     assert!(messages(2) > 2.0 * messages(0), "{report}");
-    let read = |name| fs::read_to_string(place.path(name)).expect("is there");
+    let read = |name| place.read(name);
     assert_eq!(read("c").lines().count(), 1 + 8);
     assert!(read("c").contains("\n\"snowball:k=20,alpha=15\",7,20,"));
     assert!(read("s").contains("quorum-broadcast") && !read("s").contains("NaN"));

@@ -1,24 +1,18 @@
 //! Reads every kind of space from every source of entries: members, an archive and closed books.
 //! `client/behaviours/entries.rs` tests the other calls of `docs/use/entries.md`.
 
-use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use consortium::application::records::{Moment, stand_in};
-use consortium::blocks::Genesis;
 use consortium::client::confidential::ConfidentialError;
 use consortium::client::entries::{Change, Content, Entries, Error, Follower, Listing, Unreadable};
-use consortium::client::{
-    Api, Bytes, Client, HttpTransport, Keystore, Members, Options, TrustRoot,
-};
+use consortium::client::{Bytes, Keystore, Members, Options, TrustRoot};
 use consortium::crypto::SecretKey;
 use consortium::node::archive_entries;
-use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use crate::forgetting::holding;
-use crate::support::{Dev, Place, assert_error, code, err};
+use crate::support::{Dev, Place, apis, assert_error, code, err};
 
 /// A space, with the word that marks its values.
 struct Space {
@@ -91,34 +85,10 @@ fn settle(place: &Place) {
     place.agree(&["--dir", "ledger"], consortium_testing::members());
 }
 
-fn owner(place: &Place) -> SecretKey {
-    keys::identity(&place.path("ledger/member-0")).expect("a key")
-}
-
-fn genesis(place: &Place) -> Genesis {
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("a ledger");
-    Genesis::from_json(&text).expect("a genesis file")
-}
-
-fn apis(place: &Place, count: usize) -> Vec<Api> {
-    let address = |number| place.api_address(&format!("ledger/member-{number}"));
-    let api = |number| Api::new(&format!("http://{}", address(number))).expect("a URL");
-    (0..count).map(api).collect()
-}
-
 /// Returns the entries of a client with the first member's key.
-fn connect(place: &Place, members: usize) -> Entries {
-    let genesis = genesis(place);
-    let client = Client::new(
-        Arc::new(HttpTransport(apis(place, members))),
-        TrustRoot::of(&genesis).expect("a valid genesis file"),
-        &genesis.parameters,
-        owner(place),
-        Options::default(),
-    );
-    client
-        .entries()
-        .with_keystore(Keystore::at(place.path("ids")))
+fn connect(place: &Place) -> Entries {
+    let entries = place.client_of("member-0").entries();
+    entries.with_keystore(Keystore::at(place.path("ids")))
 }
 
 async fn read(entries: &Entries, key: impl AsRef<[u8]>) -> Content {
@@ -150,7 +120,7 @@ async fn next(follower: &mut Follower) -> (Bytes, Content) {
 /// Proves `key`, and returns what `consortium verify` says about the file.
 async fn verified(place: &Place, entries: &Entries, key: &str) -> String {
     let proof = entries.prove(key).await.expect("a proof");
-    fs::write(place.path("entry.proof"), proof.file).expect("a file");
+    place.write("entry.proof", proof.file);
     place.done(&words(
         "verify --genesis ledger/genesis.json --proof entry.proof",
     ))
@@ -222,11 +192,8 @@ async fn read_and_prove(place: &Place, entries: &Entries, space: &Space) {
 }
 
 async fn others_cannot_decrypt(place: &Place) {
-    let members = Members::new(
-        apis(place, consortium_testing::members()),
-        Options::default().limit,
-    );
-    let anyone = members.entries(&TrustRoot::of(&genesis(place)).expect("a valid genesis file"));
+    let members = Members::new(apis(&place.urls()), Options::default().limit);
+    let anyone = members.entries(&TrustRoot::of(&place.genesis()).expect("a valid genesis file"));
     let stranger = anyone.read_as(SecretKey::from_seed([9; 32]));
 
     for space in &SPACES[2..] {
@@ -329,7 +296,7 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
     }
     settle(place);
 
-    let entries = &connect(place, consortium_testing::members());
+    let entries = &connect(place);
     for space in &SPACES {
         write_and_read_the_past(entries, space).await;
         read_and_prove(place, entries, space).await;
@@ -344,7 +311,9 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
     let open = async |name: &str| {
         let url = place.path(name).display().to_string();
         let archived = archive_entries(&url, place.path("ledger/genesis.json")).await;
-        archived.expect("an archive").read_as(owner(place))
+        archived
+            .expect("an archive")
+            .read_as(place.identity("member-0"))
     };
 
     // A member may fetch a forgettable value from the others only after the write has returned.
@@ -443,7 +412,7 @@ fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
 async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
     let place = &Place::new();
     let _dev = Dev::with_members(place, 1, &["--format", "2"]);
-    let entries = &connect(place, 1);
+    let entries = &connect(place);
 
     let mut follower = entries.follow("", 0).expect("a follower").reveal();
     for (key, value) in [
@@ -478,7 +447,7 @@ async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
 async fn a_ledger_of_kv_has_entries_without_lists() {
     let place = &Place::new();
     let _dev = Dev::with_members(place, 1, &["--application", "kv"]);
-    let entries = &connect(place, 1);
+    let entries = &connect(place);
 
     let value = json!({"paid": true});
     entries

@@ -5,19 +5,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::liar::Liar;
 use crate::rotating::Ledger;
 use crate::stores::Store;
-use crate::support::{Dev, Place, assert_error, code, err, with_changed};
+use crate::support::{Dev, Place, apis, code, connect, err, with_changed};
 use consortium::api::{ProblemCode, Wait};
 use consortium::application::kv::Operation;
 use consortium::application::records::{stand_in, with_size_class};
-use consortium::blocks::Genesis;
-use consortium::client::{Api, AskError, Client, ClientError, HttpTransport, Options, TrustRoot};
-use consortium_datadir::keys;
+use consortium::client::{Api, AskError, Client, ClientError};
 use serde_json::json;
 
 const SECRET: &str = "Ada Lovelace, 12 St James's Square";
@@ -53,12 +50,6 @@ pub(crate) fn lose(ledger: &Path, bytes: &[u8], count: usize) {
 fn create(place: &Place, prefix: &str, more: &[&str]) {
     let words = ["space", "create", prefix, "--writers", "everybody"];
     place.done(&[&words[..], &["--forgettable"], more, &OWNER].concat());
-}
-
-fn refused(place: &Place, words: &[&str], why: &str) {
-    let output = place.run(words);
-    assert_ne!(code(&output), 0, "{words:?}");
-    assert_error(&err(&output), why);
 }
 
 /// Waits until the member in `dir` gives `value` for `key`.
@@ -128,7 +119,7 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     // One member is away while it is forgotten, too.
     ledger.stop(away).kill();
     let forget = ["forget", "people/17", "--dir", "ledger/member-0"];
-    refused(&ledger.place, &forget, "denied: owner");
+    ledger.place.refuses(&forget, "denied: owner");
     ledger.place.done(&[&forget[..2], &OWNER].concat());
     let back = ledger.place.start(away);
     ledger.running.push((away.into(), back));
@@ -136,7 +127,7 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     place.until("erasure", || {
         found(place, "ledger").is_empty().then_some(())
     });
-    refused(place, &get, "forgotten");
+    place.refuses(&get, "forgotten");
     place.done(&archive);
     for (_, member) in std::mem::take(&mut ledger.running) {
         assert_eq!(member.end("TERM"), Some(0));
@@ -156,11 +147,11 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     place.done(&[&restore[..], &["--archive", "archive", "--dir", "new"]].concat());
     let _successor = place.start("new");
     gives(place, "new", "people/18", "stays");
-    refused(place, &["get", "people/17", "--dir", "new"], "forgotten");
+    place.refuses(&["get", "people/17", "--dir", "new"], "forgotten");
     let carried = place.path("new/genesis.forgettable");
     place.until("no copy", || (!carried.exists()).then_some(()));
     let founder = place.done(&["key", "generate", "--dir", "other"]);
-    fs::write(place.path("other.json"), founder).expect("written");
+    place.write("other.json", founder);
     let from = ["--dir", "ledger/member-0", "--founder", "other.json"];
     place.done(&[&restore[..], &from, &["--out", "next.json"]].concat());
     assert_eq!(holding(&place.path("next.forgettable"), b"stays").len(), 1);
@@ -227,11 +218,7 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     let lines = "put people/3 hush-4\nput people/3 hush-5\nput people/3 hush-6\n\
                  cas people/3 hush-6 hush-7\nput people/4 hush-8\n\
                  put people/6 hush-9\ndel people/6\nput open/1 plain\n";
-    fs::write(place.path("lines"), lines).expect("written");
-    let mut submit = place.program(&["submit", "--dir", "ledger", "-"]);
-    let input = fs::File::open(place.path("lines")).expect("a file");
-    let output = submit.stdin(input).output().expect("it runs");
-    assert_eq!(code(&output), 0, "{}", err(&output));
+    place.feed("submit --dir ledger -", lines);
     for (key, value) in [("people/3", "hush-7"), ("open/1", "plain")] {
         gives(&place, "ledger", key, value);
     }
@@ -272,18 +259,15 @@ const SALT: [u8; 32] = [7; 32];
 impl ByHand {
     fn of(ledger: &Ledger) -> Self {
         let place = &ledger.place;
-        let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
-        let genesis = Genesis::from_json(&genesis).expect("a document");
+
         let urls: Vec<String> = ledger.apis().split(',').map(str::to_owned).collect();
 
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let inside = runtime.enter();
-        let client = Client::new(
-            Arc::new(HttpTransport(vec![Api::new(&urls[0]).expect("an address")])),
-            TrustRoot::of(&genesis).expect("a valid genesis file"),
-            &genesis.parameters,
-            keys::identity(&place.path("ledger/member-0")).expect("a key"),
-            Options::default(),
+        let client = connect(
+            &place.genesis(),
+            apis(&urls[..1]),
+            place.identity("member-0"),
         );
         drop(inside);
         Self {
@@ -332,11 +316,9 @@ fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
     assert!(is_refused("deeds/1", "hush-a", ProblemCode::ValueMissing));
     program.upload(3, "deeds/1", "hush-a").expect("an upload");
     assert!(is_refused("deeds/1", "hush-a", ProblemCode::ValueMissing));
-    refused(
-        &ledger.place,
-        &["get", "deeds/1", "--dir", "ledger/member-0"],
-        "absent",
-    );
+    ledger
+        .place
+        .refuses(&["get", "deeds/1", "--dir", "ledger/member-0"], "absent");
 
     let long = "x".repeat(5000);
     program.upload(0, "deeds/2", &long).expect("an upload");
@@ -389,20 +371,16 @@ fn nothing_is_signed_for_members_that_cannot_store_the_value_first() {
     let place = &Place::new();
     let _dev = Dev::with_members(place, 1, &["--format", "6"]);
     let rulebook = "edition = 2\n[spaces.people]\nowner = \"member-0\"\nforgettable = true\n";
-    fs::write(place.path("rulebook.toml"), rulebook).expect("written");
+    place.write("rulebook.toml", rulebook);
     place.done(&[&["rulebook", "propose", "rulebook.toml"], &OWNER[..]].concat());
 
     // Like release 0.6.0, this route answers a POST with `unknown_method`.
-    let member = format!("http://{}", place.api_address("ledger/member-0"));
+    let member = place.url("ledger/member-0");
     let older = Liar::asking(&member, "/v1/forgettable?signer", "/v1/status?signer");
     let url = older.url();
     let through = ["--genesis", "ledger/genesis.json", "--api", &url];
     let put = ["submit", "put", "people/1", SECRET, "--no-discovery"];
-    refused(
-        place,
-        &[&put[..], &through, &OWNER].concat(),
-        "needs_upgrade",
-    );
+    place.refuses(&[&put[..], &through, &OWNER].concat(), "needs_upgrade");
     let events = place.done(&["tail", "--from", "0", "--dir", "ledger"]);
     assert!(!events.contains("people/1"), "{events}");
 }
@@ -415,7 +393,7 @@ fn a_lost_value_fails_its_reads_and_the_members_check() {
     lose(&place.path("ledger"), SECRET.as_bytes(), 2);
 
     let get = ["get", "people/1", "--dir", "ledger/member-0"];
-    refused(place, &get, "value_unavailable");
+    place.refuses(&get, "value_unavailable");
     let warns = || {
         let output = place.run(&["status", "--check", "--dir", "ledger/member-0"]);
         let said = String::from_utf8_lossy(&output.stdout).into_owned() + &err(&output);

@@ -25,7 +25,7 @@ fn verify(place: &Place, options: &str, want: i32) -> Value {
 }
 
 fn certificate(place: &Place, proof: &str) -> Certificate {
-    let text = fs::read_to_string(place.path(proof)).expect("a proof");
+    let text = place.read(proof);
     let proof: Value = serde_json::from_str(&text).expect("JSON");
     serde_json::from_str(&proof["certificate"].to_string()).expect("a certificate")
 }
@@ -34,7 +34,7 @@ fn certificate(place: &Place, proof: &str) -> Certificate {
 fn write(place: &Place, dir: &str, members: [u8; 3], value: &str) -> [Running; 3] {
     let dirs = members.map(|number| format!("{dir}/member-{number}"));
     let running = dirs.each_ref().map(|dir| place.start(dir));
-    let apis = dirs.map(|dir| format!("http://{}", place.api_address(&dir)));
+    let apis = dirs.map(|dir| place.url(&dir));
 
     let line = format!(
         "submit --api {} --genesis ledger/genesis.json --proof {value}.proof put invoice {value}",
@@ -98,7 +98,7 @@ fn old_copies_of_a_quorum_forge_a_proof_that_names_only_those_that_signed_both()
 
         // A repeated command finds its own file, and never replaces another one.
         assert_eq!(verify(&place, &options, 4)["comparison"], *fork);
-        fs::write(place.path(file), "mine").expect("written");
+        place.write(file, "mine");
         let blocked = verify(&place, &options, 4);
         assert_eq!(blocked["comparison"]["evidence_file"], Value::Null);
         assert_eq!(fs::read(place.path(file)).expect("it is there"), b"mine");
@@ -124,7 +124,7 @@ fn old_copies_of_a_quorum_forge_a_proof_that_names_only_those_that_signed_both()
     let seat = seats.find(|seat| !forged.signers.contains(*seat));
     let vote = seat.and_then(|seat| real.vote_of(seat)).expect("its vote");
     let evidence = hex::encode(Evidence::Header(vote, forged).to_bytes());
-    fs::write(place.path("accusation"), evidence).expect("written");
+    place.write("accusation", evidence);
 
     let accused = &verify(&place, "--evidence accusation", 0)["evidence"][0];
     assert_eq!(accused["name"], "member-0");

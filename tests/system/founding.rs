@@ -1,8 +1,6 @@
 //! A ledger is safe without any option if `init` founds it, and only `dev` founds a scratch pad.
 
-use std::fs;
-
-use crate::support::{Dev, Place, assert_error, code, err};
+use crate::support::{Dev, Place, err};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -18,7 +16,7 @@ fn assert_in_no_block(place: &Place, dir: &str, text: &str) {
 fn a_new_member_serves_nothing_without_a_credential() {
     let place = Place::new();
     let done = |line: &str| place.done(&words(line));
-    fs::write(place.path("alice.json"), done("key generate --dir alice")).expect("written");
+    place.write("alice.json", done("key generate --dir alice"));
     done("init --founder alice.json --out alice/genesis.json");
     let _member = place.start("alice");
     done("space create people/ --writers alice --forgettable --dir alice");
@@ -39,14 +37,12 @@ fn a_ledger_from_init_takes_only_named_keys_and_only_values_in_spaces() {
     let run = |line: &str| place.run(&words(&format!("{line} --dir ledger")));
     let done = |line: &str| place.done(&words(&format!("{line} --dir ledger")));
     let fails = |line: &str, expected: &str| {
-        let output = run(line);
-        assert_eq!(code(&output), 1, "{line}: {}", err(&output));
-        assert_error(&err(&output), expected);
+        place.fails(&format!("{line} --dir ledger"), 1, expected);
     };
     assert!(!err(&run("init --names alice")).contains("scratch pad"));
     let _dev = Dev::start(&place, &[]);
 
-    fs::write(place.path("invoices.csv"), "number,total\n1,98765.43\n").expect("written");
+    place.write("invoices.csv", "number,total\n1,98765.43\n");
     let import = "import invoices.csv --prefix invoices/ --key-column number --as alice \
                   --types total=number";
     fails(import, "undeclared");
@@ -64,7 +60,7 @@ fn a_ledger_from_init_takes_only_named_keys_and_only_values_in_spaces() {
     done("client add default");
     done("submit put invoices/1 paid");
 
-    fs::write(place.path("rulebook.toml"), done("rulebook export")).expect("written");
+    place.write("rulebook.toml", done("rulebook export"));
     done("rulebook propose rulebook.toml");
     for line in [
         "space create orders/ --writers alice",

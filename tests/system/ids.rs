@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::support::{Dev, Place, assert_messages, code, err};
+use crate::support::{Dev, Place};
 
 /// Runs commands on a ledger of one member that prunes no blocks.
 struct Ledger {
@@ -30,10 +30,7 @@ impl Ledger {
     /// Checks the exit status of a command, and that its messages contain `text`.
     fn says(&self, line: &str, exit: i32, text: &str) {
         let line = format!("{line} --dir ledger/alice --timeout 120");
-        let output = self.place.run(&Vec::from_iter(line.split(' ')));
-        let said = err(&output);
-        assert_eq!(code(&output), exit, "{line}: {said}");
-        assert_messages(&said, exit, text);
+        self.place.says(&line, exit, text);
     }
 
     /// Checks that `line` gets the result of the block in which it `first` executed.
@@ -114,7 +111,7 @@ fn a_retry_is_not_denied_after_its_prefix_or_its_rulebook_has_changed() {
     let adopt = |field: &str| {
         let space = format!("[spaces.notes]\nowner = 'alice'\nfields.{field} = 'text'");
         let rulebook = format!("edition = 2\n{space}\n[spaces.items]\nowner = 'alice'");
-        std::fs::write(ledger.place.path("rulebook.toml"), rulebook).expect("written");
+        ledger.place.write("rulebook.toml", rulebook);
         ledger.says("rulebook propose rulebook.toml --as alice", 0, "");
     };
     adopt("text");

@@ -4,7 +4,7 @@
 //! Out: what observers read, who is listed. Elsewhere: overlays themselves (`overlay`), many
 //! observers (`sim`, `examples/campaign`).
 
-use crate::support::{Dev, Load, Place, assert_error, code, err, signal};
+use crate::support::{Dev, Place, assert_error, code, err, signal};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -14,7 +14,8 @@ fn words(line: &str) -> Vec<&str> {
 fn observers_follow_over_a_tree_and_name_one_another() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &words("--observers 3 --overlay hyparview"));
-    assert_eq!(Load::start(&place, "load", 1, 50).finish().len(), 50);
+    let puts = (0..50).map(|number| format!("put key-{number} value\n"));
+    place.feed("submit - --dir ledger", &String::from_iter(puts));
     place.agree(&words("--dir ledger"), 7);
     let settings = place.json(&words("config print --dir ledger/observer-1"));
     let named = settings["observers"].as_array().expect("a list").iter();

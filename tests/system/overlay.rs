@@ -4,12 +4,11 @@
 //! Elsewhere: datagrams in detail (`net`), each protocol (`membership`).
 
 use std::fs;
-use std::io::Write;
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use crate::support::{Place, assert_error, code, err, want_checkpoint};
+use crate::support::{Place, want_checkpoint};
 use consortium::api::{OverlayMember, UserEventOrder};
 use consortium::client::{Api, AskError};
 use consortium_testing::until_async;
@@ -20,12 +19,6 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
-}
-
-fn refused(place: &Place, line: &str, says: &str) {
-    let output = place.run(&words(line));
-    assert_ne!(code(&output), 0, "{line}");
-    assert_error(&err(&output), says);
 }
 
 /// Puts `settings` in the place of the line that names the overlay of `member`.
@@ -140,8 +133,7 @@ async fn tags(place: &Place, alice: &Api) {
 }
 
 async fn events(place: &Place, apis: &[Api; 4]) {
-    refused(
-        place,
+    place.refuses(
         "event send deploy --dir l/dave",
         "invalid: does not support user events",
     );
@@ -192,17 +184,13 @@ async fn keyring(place: &Place, alice: &Api) {
     keyring(format!("install {new} --dir l/alice"));
     knows(alice, "bob", "its keys", |bob| bob.keys.is_some()).await;
     let early = format!("keyring use {new_id} --dir l/alice");
-    refused(place, &early, "keyring_unsafe: is not installed on bob");
+    place.refuses(&early, "keyring_unsafe: is not installed on bob");
     keyring(format!("install {new} --dir l/bob"));
     let ids = Some(vec![old_id.clone(), new_id.clone()]);
     knows(alice, "bob", "its keys", |bob| bob.keys == ids).await;
     keyring(format!("use {new_id} --dir l/alice"));
     let early = format!("keyring remove {old_id} --dir l/alice");
-    refused(
-        place,
-        &early,
-        "keyring_unsafe: still used for encryption by bob",
-    );
+    place.refuses(&early, "keyring_unsafe: still used for encryption by bob");
     keyring(format!("use {new_id} --dir l/bob --force"));
     let decrypted = format!("consortium_keyring_operations_total{{key=\"{new_id}\",what=\"dec");
     counts(alice, &decrypted).await;
@@ -278,41 +266,31 @@ fn what_cannot_work_is_refused_with_what_can() {
         ("full-gossip:a=1", "invalid_plugin: it has no parameters"),
     ] {
         settle(&place, "alice", &format!("overlay = \"{overlay}\""));
-        refused(&place, "config check --dir l/alice", says);
+        place.refuses("config check --dir l/alice", says);
     }
-    refused(
-        &place,
+    place.refuses(
         "start --dir l/alice",
         "invalid_plugin: it has no parameters",
     );
     settle(&place, "alice", "overlay = \"swim\"");
 
     let ([key, id], [_, absent]) = (generate(&place), generate(&place));
-    refused(
-        &place,
+    place.refuses(
         "keyring install c2hvcnQ= --dir l/alice",
         "invalid_gossip_key",
     );
-    refused(
-        &place,
+    place.refuses(
         &format!("keyring install {key} --dir nowhere"),
         "not_a_member_dir",
     );
-    let mut input = tempfile::tempfile().expect("a file");
-    writeln!(input, "{key}").expect("written");
-    std::io::Seek::rewind(&mut input).expect("a file");
-    let mut install = place.program(&words("keyring install - --dir l/alice"));
-    let said = install.stdin(input).output().expect("it runs").stdout;
-    let said = String::from_utf8(said).expect("text");
+    let said = place.feed("keyring install - --dir l/alice", &format!("{key}\n"));
     assert!(said.contains(&id) && !said.contains(&key), "{said}");
     let forced = "--dir l/alice --force";
-    refused(
-        &place,
+    place.refuses(
         &format!("keyring remove {id} {forced}"),
         "gossip_key_in_use",
     );
-    refused(
-        &place,
+    place.refuses(
         &format!("keyring use {absent} {forced}"),
         "gossip_key_not_installed",
     );
@@ -320,16 +298,11 @@ fn what_cannot_work_is_refused_with_what_can() {
     let mode = fs::metadata(&path).expect("is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     fs::write(&path, "\n").expect("written");
-    refused(&place, "start --dir l/alice", "key_damaged: it has no key");
+    place.refuses("start --dir l/alice", "key_damaged: it has no key");
 
-    refused(
-        &place,
-        "tags zone --dir l/alice",
-        "invalid_value: NAME=VALUE",
-    );
-    refused(&place, "tags a/b=c --dir l/alice", "invalid_tag");
-    refused(
-        &place,
+    place.refuses("tags zone --dir l/alice", "invalid_value: NAME=VALUE");
+    place.refuses("tags a/b=c --dir l/alice", "invalid_tag");
+    place.refuses(
         "event send a,b --dir l/alice",
         "invalid_value: 1 to 64 letters",
     );

@@ -33,7 +33,7 @@ fn done(place: &Place, script: &str) -> String {
 }
 
 fn install(place: &Place, name: &str, script: &str) {
-    fs::write(place.path(name), format!("#!/bin/sh\n{script}")).expect("written");
+    place.write(name, format!("#!/bin/sh\n{script}"));
     fs::set_permissions(place.path(name), fs::Permissions::from_mode(0o700)).expect("changed");
 }
 
@@ -58,7 +58,7 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
              --keypairgen --key-type rsa:2048 --id 01",
     );
     place.done(&["dev", "--no-start", "--members", "1", "--dir", "ledger"]);
-    let read = || fs::read_to_string(place.path(IDENTITY)).expect("a key");
+    let read = || place.read(IDENTITY);
     let plain = read();
 
     for (script, cause) in [

@@ -5,7 +5,6 @@
 //! and proved; what another group had before is named.
 //! Elsewhere: liars and who believes what (`client::tests::liars`).
 
-use std::fs;
 use std::time::Duration;
 
 use crate::support::{Dev, Place};
@@ -16,7 +15,6 @@ use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
 use consortium::client::Api;
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
-use serde_json::Value;
 
 /// More than members remember of a result.
 const LONG: [u8; 1_000] = [b'a'; 1_000];
@@ -29,13 +27,10 @@ struct Door {
 
 impl Door {
     fn of(place: &Place) -> Self {
-        let read = |name| fs::read_to_string(place.path(name)).expect("is there");
-        let cluster: Value = serde_json::from_str(&read("ledger/cluster.json")).expect("JSON");
-        let address = cluster["members"][0]["api"].as_str().expect("an address");
         let runtime = tokio::runtime::Builder::new_current_thread();
         Self {
-            api: Api::new(address).expect("an address"),
-            genesis: Genesis::from_json(&read("ledger/genesis.json")).expect("a document"),
+            api: Api::new(&place.urls()[0]).expect("an address"),
+            genesis: place.genesis(),
             runtime: { runtime }.enable_all().build().expect("a runtime"),
         }
     }

@@ -1,11 +1,8 @@
 //! The limits of format 3, as a user meets them on running members.
 
-use std::io::Write;
-use std::process::Stdio;
-
 use consortium::application::kv::Operation;
 use consortium::application::records;
-use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
+use consortium::blocks::{SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
@@ -25,14 +22,9 @@ fn submit_all(
     flags: &[&str],
     operations: impl Iterator<Item = Value>,
 ) -> Vec<Value> {
-    let mut input = tempfile::NamedTempFile::new().expect("a file");
-    operations.for_each(|it| writeln!(input, "{it}").expect("the file is writable"));
-    let mut command = place.program(&["submit", "--dir", "ledger", "-o", "json"]);
-    command.args(flags).arg("-");
-    command.stdin(Stdio::from(input.reopen().expect("the file exists")));
-    let output = command.output().expect("it runs");
-    assert!(output.status.success(), "{}", err(&output));
-    documents(&String::from_utf8(output.stdout).expect("text"))
+    let input = String::from_iter(operations.map(|operation| format!("{operation}\n")));
+    let command = [&["submit", "--dir", "ledger", "-o", "json"], flags, &["-"]].concat();
+    documents(&place.feed(&command, &input))
 }
 
 fn documents(lines: &str) -> Vec<Value> {
@@ -47,17 +39,13 @@ fn put(key: usize, value: &str) -> Value {
 }
 
 fn sign(place: &Place, secret: &SecretKey, transactions: &[Transaction]) -> Vec<u8> {
-    let text = std::fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
-    let chain = Genesis::from_json(&text).expect("a genesis file").chain();
+    let chain = place.genesis().chain();
     codec::encode(&SignedGroup::sign(&chain, secret, transactions))
 }
 
 /// Creates spaces for the first member in groups, because `submit` would need a block for each.
 fn create_spaces(place: &Place, count: u64) {
-    let file = std::fs::read_to_string(place.path("ledger/member-0/identity.key")).expect("a key");
-    let digits = file.split_whitespace().last().expect("a secret");
-    let seed: [u8; 32] = hex::FromHex::from_hex(digits).expect("a seed");
-    let secret = SecretKey::from_seed(seed);
+    let secret = place.identity("member-0");
 
     let rules = records::Rules {
         writers: ["member-0".parse().expect("a name")].into(),
@@ -96,7 +84,7 @@ fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
         json!({"time_us": now_us - (3 - day) * 86_400_000_000, "used": used})
     };
     let samples = json!([0, 1, 2].map(sample)).to_string();
-    std::fs::write(place.path("ledger/member-0/usage.json"), samples).expect("it is ours");
+    place.write("ledger/member-0/usage.json", samples);
     let _dev = Dev::start(&place, &["--members", "1"]);
     let check = ["status", "--check", "--dir", "ledger"];
     place.until("a healthy ledger", || {

@@ -4,13 +4,12 @@
 //! Holds: nothing sleeps. Elsewhere: the rules themselves (`application::records`).
 
 use std::fs;
-use std::sync::Arc;
 
-use crate::support::{Dev, Place, assert_error, code, err};
+use crate::support::{Dev, Place, apis, assert_error, code, connect, err};
 use bytes::Bytes;
 use consortium::application::records::{Condition, Moment, Query, Range, Transaction};
-use consortium::blocks::{Genesis, time};
-use consortium::client::{Api, Client, ClientError, HttpTransport, Options, Page, TrustRoot};
+use consortium::blocks::time;
+use consortium::client::{Client, ClientError, Page};
 use consortium::crypto::{Digest, Domain, SecretKey};
 use serde_json::{Value, json};
 
@@ -35,21 +34,13 @@ fn refused(place: &Place, line: &str, want: i32) -> String {
 fn submit(place: &Place, line: &str) -> u64 {
     let height = place.json(&words(&format!("submit {line}")))["height"].as_u64();
     let height = height.expect("a height");
-    for door in doors(place) {
+    for door in place.urls() {
         place.until("a member that has certified it", || {
             let listed = place.json(&["list", "nothing", "--api", &door]);
             (listed["height"].as_u64() >= Some(height)).then_some(())
         });
     }
     height
-}
-
-fn doors(place: &Place) -> Vec<String> {
-    let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("is there");
-    let cluster: Value = serde_json::from_str(&text).expect("JSON");
-    let members = cluster["members"].as_array().expect("a list").iter();
-    let door = |member: &Value| member["api"].as_str().expect("an address").to_owned();
-    members.map(door).collect()
 }
 
 /// The field `name` of each of `items`.
@@ -84,9 +75,9 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
     let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
     let shown = place.json(&[&verify[..], &["p"]].concat());
     assert_eq!(shown["proof"]["page"]["entries"], *entries);
-    let proof = fs::read_to_string(place.path("p")).expect("written");
+    let proof = place.read("p");
     let forged = proof.replace(&hex::encode("paid"), &hex::encode("void"));
-    fs::write(place.path("forged"), forged).expect("written");
+    place.write("forged", forged);
     assert_eq!(code(&place.run(&[&verify[..], &["forged"]].concat())), 4);
 
     for at in [then.to_owned(), first.to_string()] {
@@ -169,8 +160,8 @@ fn a_proof_says_nothing_of_what_came_after_its_state() {
         let digest = Digest::of(Domain::Map, &[&[7], &query[..]].concat());
         hex::encode([&digest.0[..], &(query.len() as u32).to_le_bytes(), &query].concat())
     });
-    let proof = fs::read_to_string(place.path("p")).expect("written");
-    fs::write(place.path("p"), proof.replace(&asked, &ahead)).expect("written");
+    let proof = place.read("p");
+    place.write("p", proof.replace(&asked, &ahead));
     let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof", "p"];
     let refused = place.run(&verify);
     assert_eq!(code(&refused), 4);
@@ -194,7 +185,7 @@ fn every_form_writes_every_key_and_tables_show_it_as_text() {
     let by_words = submit(&place, &format!("--hex cas {key} 610a62 610a62"));
     assert_eq!(place.json(&words("list"))["entries"][0]["height"], by_words);
     let lossy = consortium_testing::http()
-        .get(format!("{}/v1/record?key=%ff", doors(&place)[0]))
+        .get(format!("{}/v1/record?key=%ff", place.urls()[0]))
         .send();
     let lossy = tokio::runtime::Runtime::new()
         .expect("a runtime")
@@ -246,17 +237,6 @@ fn history_outlives_its_blocks_and_the_tables() {
     });
 }
 
-fn client(place: &Place) -> Client {
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("is there");
-    let genesis = Genesis::from_json(&text).expect("a document");
-    let doors = doors(place).into_iter();
-    let doors = doors.map(|door| Api::new(&door).expect("an address"));
-    let rules = TrustRoot::of(&genesis).expect("it makes a view");
-    let (secret, options) = (SecretKey::from_seed([7; 32]), Options::default());
-    let doors = Arc::new(HttpTransport(doors.collect()));
-    Client::new(doors, rules, &genesis.parameters, secret, options)
-}
-
 /// Sets the keys `k0` to `k5` to `value`; gives the first page of two of a state that has that.
 async fn round(client: &Client, value: usize) -> Page {
     let put = |all: Transaction, key| all.put(format!("k{key}"), value.to_string());
@@ -295,7 +275,8 @@ async fn rest(client: &Client, mut page: Page) -> (Vec<Option<Bytes>>, bool) {
 async fn pages_show_one_state_while_the_ledger_goes_on() {
     let place = Place::new();
     let dev = Dev::start(&place, &["--members", "1"]);
-    let client = client(&place);
+    let key = SecretKey::from_seed([7; 32]);
+    let client = connect(&place.genesis(), apis(&place.urls()), key);
     let first = round(&client, 0).await;
     assert_eq!(first.sequence, 1);
     // Outside of spaces ten versions stay: only the state that is held has these.

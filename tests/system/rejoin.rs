@@ -1,15 +1,13 @@
 //! `rejoin` can be repeated while the request of an earlier run is still waiting to be ordered.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use crate::support::{Frozen, Place, Running, code};
+use crate::support::{Frozen, Place, Running, code, curl};
 
 /// Returns how many transactions wait to be ordered at the member with the address `api`.
 fn waiting(api: &str) -> Option<u64> {
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--noproxy", "*", &format!("{api}/metrics")]);
-    let metrics = String::from_utf8(curl.output().ok()?.stdout).ok()?;
+    let metrics = curl(&format!("{api}/metrics"));
     let (_, rest) = metrics.split_once("\nconsortium_pool_transactions ")?;
     rest.lines().next()?.parse().ok()
 }
@@ -22,10 +20,7 @@ fn a_second_run_succeeds_if_the_request_of_the_first_executes_meanwhile() {
     place.done(&["submit", "put", "key", "value", "--dir", "ledger/a"]);
     d.kill();
     fs::remove_dir_all(place.path("ledger/d/data")).expect("the member has data");
-    let settings = fs::read_to_string(place.path("ledger/a/member.toml")).expect("settings");
-    let settings: toml::Table = settings.parse().expect("TOML");
-    let api = settings["listen_api"].as_str().expect("an address");
-    let api = format!("http://{api}");
+    let api = place.url("ledger/a");
     let rejoin = ["rejoin", "--dir", "ledger/d", "--api", &api, "--timeout"];
 
     let without_quorum = Frozen::new(c.0.id());

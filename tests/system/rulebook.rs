@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::import::Ledger;
+use crate::private_fields::shell::assert_contains;
 use crate::support::{Dev, Place, assert_error, code, err};
 use crate::wrong_clock::WrongClock;
 
@@ -29,13 +30,6 @@ fn run_example(name: &str) -> String {
     let is_expected = |line: &str| line.contains("the space prices hides its values");
     assert!(warnings.all(is_expected), "{messages}");
     printed
-}
-
-#[track_caller]
-fn assert_contains(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "'{part}' is not in:\n{text}");
-    }
 }
 
 #[test]
@@ -163,7 +157,7 @@ readers = ['alice']
 fn two_companies_plan_approve_and_prove_the_versions_of_a_rulebook() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "alice,bob"]);
-    let write = |name: &str, text: &str| fs::write(place.path(name), text).expect("written");
+    let write = |name: &str, text: &str| place.write(name, text);
     write("first", FIRST);
     write(
         "windows",
@@ -205,7 +199,7 @@ fn a_file_that_could_publish_a_private_field_is_refused(place: &Place) {
         (private, "edition = 2"),
         (&with_notes, "notes has no fields"),
     ] {
-        fs::write(place.path("unsafe"), text).expect("written");
+        place.write("unsafe", text);
         for command in ["check", "plan", "propose --as alice"] {
             says(place, &format!("rulebook {command} unsafe"), 1, &[reason]);
         }
@@ -310,7 +304,7 @@ fn only_a_rulebook_changes_a_space(place: &Place) {
 
     let exported = run(place, "rulebook export notes/", 0);
     assert_contains(&exported, &["count = 'integer'", "[spaces.notes]"]);
-    fs::write(place.path("exported"), exported).expect("written");
+    place.write("exported", exported);
     says(
         place,
         "rulebook plan exported",
@@ -359,7 +353,7 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
     };
     let place = Place::new();
     let dev = Dev::start(&place, &["--names", "alice,bob"]);
-    fs::write(place.path("first"), FIRST).expect("written");
+    place.write("first", FIRST);
     let propose = "rulebook propose first --as alice";
     says(&place, propose, 0, &["It waits for bob."]);
     assert_eq!(dev.0.end("INT"), Some(0));
@@ -437,7 +431,7 @@ fn after_an_upgrade_the_same_file_corrects_the_time_zone_and_protects_the_record
 
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "alice", "--format", "6"]);
-    fs::write(place.path("rulebook.toml"), FILE).expect("a writable directory");
+    place.write("rulebook.toml", FILE);
     let run = |line: &str| {
         let words = line.split(' ').chain(["--dir", "ledger/alice"]);
         place.run(&Vec::from_iter(words))

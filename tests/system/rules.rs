@@ -1,11 +1,9 @@
 //! Rules on running members. The test of `docs/use/rules.md` runs the ordinary commands, so this
 //! file has what must fail or warn.
 
-use std::fs;
-
 use serde_json::json;
 
-use crate::support::{Dev, Place, assert_messages, code, err};
+use crate::support::{Dev, Place, code, err};
 
 /// Runs a command on the ledger, checks its exit code, and returns its standard error.
 fn run(place: &Place, line: &str, exit: i32) -> String {
@@ -16,8 +14,7 @@ fn run(place: &Place, line: &str, exit: i32) -> String {
 }
 
 fn says(place: &Place, line: &str, exit: i32, expected: &str) {
-    let said = run(place, line, exit);
-    assert_messages(&said, exit, expected);
+    place.says(&format!("{line} --dir ledger"), exit, expected);
 }
 
 /// Returns the messages of the rules that `space show` prints with these arguments.
@@ -44,7 +41,7 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
         ("stays", "stays = 'new != null && signed(\"alice\")'".into()),
         ("reading", "known = 'get(\"open/\" + key) == new'".into()),
     ] {
-        fs::write(place.path(name), text).expect("written");
+        place.write(name, text);
     }
     run(&place, "space create n/ --writers alice --rules two", 0);
     run(&place, "submit --as alice put n/1 5", 0);

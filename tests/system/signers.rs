@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use crate::support::{Dev, Place, assert_error, code, err};
+use crate::support::{Dev, Place, err};
 use serde_json::{Value, json};
 
 const NAMES: [&str; 4] = ["alice", "bob", "carol", "dave"];
@@ -22,12 +22,6 @@ fn submit(place: &Place, line: &str) -> u64 {
     let told: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let code = told["result"]["code"].as_u64();
     code.unwrap_or_else(|| panic!("{line}: {}", err(&output)))
-}
-
-fn refused(place: &Place, line: &str, says: &str) {
-    let output = place.run(&words(line));
-    assert_ne!(code(&output), 0, "{line}");
-    assert_error(&err(&output), says);
 }
 
 fn genesis(place: &Place, dir: &str) -> (Value, Value) {
@@ -50,13 +44,11 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     let far = json("client consent bob/shop far --dir ledger");
     let (key, consent) = (far["key"].as_str(), far["consent"].as_str());
     let (key, consent) = key.zip(consent).expect("a key and its consent");
-    refused(
-        &place,
+    place.refuses(
         &format!("client add shop {key} --dir ledger/bob"),
         "no_consent: client consent bob/shop",
     );
-    refused(
-        &place,
+    place.refuses(
         &format!("client add shop {consent} --dir ledger/carol"),
         "no_consent",
     );
@@ -97,7 +89,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     json("client revoke billing --dir ledger/alice");
     assert_eq!(submit(&place, "--key billing put i/1 twelve"), DENIED);
     let in_vain = "space change i/ --add-writers nobody --vote --dir ledger";
-    refused(&place, in_vain, "bad_rules");
+    place.refuses(in_vain, "bad_rules");
 
     place.agree(&["--dir", "ledger"], NAMES.len());
     assert_eq!(dev.0.end("INT"), Some(0));
@@ -113,8 +105,7 @@ fn format_1_has_no_named_clients_and_its_successor_stays_so() {
     let place = Place::new();
     let dev = Dev::start(&place, &words("--format 1 --members 1"));
     assert_eq!(genesis(&place, "ledger"), (json!(1), json!("kv")));
-    refused(
-        &place,
+    place.refuses(
         "client add billing --dir ledger",
         "needs_newer_format: format 1",
     );
@@ -122,13 +113,13 @@ fn format_1_has_no_named_clients_and_its_successor_stays_so() {
     let settings = place.json(&words("config print --dir ledger/member-0"));
     let api = settings["listen_api"].as_str().expect("an address");
     let blind = format!("client add billing --dir ledger/member-0 --api http://{api}");
-    refused(&place, &blind, "invalid: format 1");
+    place.refuses(&blind, "invalid: format 1");
     assert_eq!(dev.0.end("INT"), Some(0));
     let dev = Dev::start(&place, &[]);
     assert_eq!(submit(&place, "put a b"), 0);
     assert_eq!(dev.0.end("INT"), Some(0));
     let founder = place.done(&words("key generate --dir new"));
-    fs::write(place.path("new.json"), founder).expect("written");
+    place.write("new.json", founder);
     place.done(&words(
         "restore --dir ledger/member-0 --founder new.json --out new/genesis.json",
     ));
@@ -154,7 +145,7 @@ fn members_are_called_as_asked_or_nothing_is_made() {
             "conflicting_options: --names has 2",
         ),
     ] {
-        refused(&place, &format!("init --dir ledger {flags}"), says);
+        place.refuses(&format!("init --dir ledger {flags}"), says);
         assert!(!place.path("ledger").exists(), "{flags}");
     }
     place.done(&words(
@@ -162,9 +153,8 @@ fn members_are_called_as_asked_or_nothing_is_made() {
     ));
     assert_eq!(genesis(&place, "ledger"), (json!(4), json!("kv")));
     assert!(place.path("ledger/bob/member.toml").exists());
-    refused(&place, "start --dir ledger", "whole_ledger: ledger/alice");
-    refused(
-        &place,
+    place.refuses("start --dir ledger", "whole_ledger: ledger/alice");
+    place.refuses(
         "dev --dir ledger --names carol,dave",
         "fixed_at_founding: alice,bob",
     );

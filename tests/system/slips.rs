@@ -1,9 +1,7 @@
 //! A member keeps a private field that arrives as plain text out of its blocks.
 
-use std::fs;
-
 use consortium::application::kv;
-use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
+use consortium::blocks::{SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
@@ -24,7 +22,7 @@ fields = { status = 'text', price = { type = 'text', optional = true, readers = 
 ";
 
 fn adopt_rulebook(place: &Place) {
-    fs::write(place.path("rulebook.toml"), RULEBOOK).expect("written");
+    place.write("rulebook.toml", RULEBOOK);
     place.done(&["rulebook", "propose", "rulebook.toml", "--dir", DIR]);
 }
 
@@ -34,8 +32,7 @@ fn put(value: &str) -> Value {
 
 /// Signs one put of each of `values`, with sequence numbers from `first`.
 fn group(place: &Place, first: u64, values: &[&str]) -> Vec<u8> {
-    let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a file");
-    let chain = Genesis::from_json(&genesis).expect("valid").chain();
+    let chain = place.genesis().chain();
     let transactions = values.iter().zip(first..).map(|(value, sequence)| {
         let put = kv::Operation::Put {
             key: b"invoices/1",
@@ -137,7 +134,7 @@ fn a_write_before_the_last_approval_gets_into_no_block() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "alice,bob"]);
     let rulebook = format!("members = ['alice', 'bob']\n{RULEBOOK}");
-    fs::write(place.path("rulebook.toml"), rulebook).expect("written");
+    place.write("rulebook.toml", rulebook);
     place.done(&["rulebook", "propose", "rulebook.toml", "--dir", DIR]);
 
     // A member refuses nothing until it has executed the proposal.

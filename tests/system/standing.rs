@@ -56,15 +56,7 @@ fn asked(place: &Place, dir: &str, path: &str) -> (u16, String) {
 fn write(place: &Place, round: &str) {
     let lines = (0..WRITES).map(|n| format!("put key-{n} {round}\n"));
     let text: String = lines.chain([format!("put last {round}\n")]).collect();
-    let mut words = place.program(&["submit", "--dir", MEMBERS[0], "-"]);
-    fs::write(place.path("writes"), text).expect("written");
-    let input = fs::File::open(place.path("writes")).expect("a file");
-    let done = words.stdin(input).output().expect("it runs");
-    assert!(
-        done.status.success(),
-        "{}",
-        String::from_utf8_lossy(&done.stderr)
-    );
+    place.feed(&["submit", "--dir", MEMBERS[0], "-"], &text);
 }
 
 /// Asks `dir` from now on until it answers with `round`; whatever it says before is a refusal.

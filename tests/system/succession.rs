@@ -6,7 +6,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 
-use crate::support::{Place, Running, assert_error, code, err};
+use crate::support::{Place, Running, code, err};
 
 struct Ledger {
     running: BTreeMap<String, Running>,
@@ -64,9 +64,7 @@ impl Ledger {
     }
 
     fn refuses(&self, name: &str, line: &str, why: &str) {
-        let output = self.place.run(&words(&format!("{line} --dir {name}")));
-        assert_ne!(code(&output), 0, "{line}");
-        assert_error(&err(&output), why);
+        self.place.refuses(&format!("{line} --dir {name}"), why);
     }
 
     fn setting(&self, name: &str, key: &str) -> Value {
@@ -109,7 +107,7 @@ impl Ledger {
         let join = format!("member join {}", self.through(last));
         self.refuses(name, &join, "not_listed: member invite");
         let file = self.place.done(&["key", "show", "--dir", name]);
-        fs::write(self.place.path("new.json"), file).expect("written");
+        self.place.write("new.json", file);
         for (number, voter) in self.running.keys().enumerate() {
             self.run(voter, "member invite new.json");
             if number == 0 {

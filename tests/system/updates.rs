@@ -1,17 +1,16 @@
 //! Updates and titled hand-overs through the commands and the Rust client, against running members.
 
 use std::fs;
-use std::sync::Arc;
 
 use consortium::api::Wait;
 use consortium::application::records::{FieldSet, Operation, Transaction, Update};
-use consortium::blocks::Genesis;
+use consortium::client::Keystore;
 use consortium::client::entries::{Content, Error};
-use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
 use consortium_testing::tiered;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
+use crate::private_fields::shell::assert_contains;
 use crate::support::{Dev, Place, code, err};
 
 const RULES: &str = r#""both sign" = '''old == null || new.holder == old.holder
@@ -33,39 +32,13 @@ fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
     place.fails(&words(line), exit, want);
 }
 
-#[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "{part}: {text:.2000}");
-    }
-}
-
-fn client_of(place: &Place, name: &str) -> Client {
-    let genesis = fs::read(place.path("ledger/genesis.json")).expect("a genesis file");
-    let genesis: Genesis = serde_json::from_slice(&genesis).expect("JSON");
-    let api = |member| Api::new(&format!("http://{}", place.api_address(member))).expect("a URL");
-    let doors = Arc::new(HttpTransport(
-        ["ledger/maker", "ledger/haulier"].map(api).into(),
-    ));
-
-    let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
-    let secret = consortium_datadir::keys::identity(&place.path(&format!("ledger/{name}")));
-    Client::new(
-        doors,
-        rules,
-        &genesis.parameters,
-        secret.expect("a key"),
-        Options::default(),
-    )
-}
-
 #[test]
 fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "maker,haulier"]);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
 
-    fs::write(place.path("rules.toml"), RULES).expect("written");
+    place.write("rules.toml", RULES);
     for space in [
         "packs/ --rules rules.toml",
         "crates/",
@@ -104,7 +77,7 @@ fn the_largest_result_is_stored_proved_and_read_after_a_restart() {
 
     // With the fields of the update, the 32 records have 2 MiB.
     let record = json!({"n": 0, "a": "x".repeat((64 << 10) - 23)});
-    fs::write(place.path("record"), record.to_string()).expect("written");
+    place.write("record", record.to_string());
     for number in 0..32 {
         let put = format!("submit --as maker put big/{number} --value-file record");
         done(&place, &put);
@@ -123,7 +96,7 @@ fn the_largest_result_is_stored_proved_and_read_after_a_restart() {
 }
 
 async fn make_packs(place: &Place, count: usize) {
-    let entries = client_of(place, "maker").entries();
+    let entries = place.client_of("maker").entries();
     let pack = r#"{"holder": "maker", "price": 1.10}"#;
     for first in (0..count).step_by(1_000) {
         let keys = (first..count.min(first + 1_000)).map(|number| format!("packs/B1/{number:04}"));
@@ -180,27 +153,27 @@ fn hand_over(place: &Place, count: usize) {
         "{propose} put packs/B2/1 {{\"holder\":\"x\"}}"
     )));
     assert_eq!(code(&output), 0);
-    assert_has(&err(&output), &["the agreement is open, but", "both sign"]);
+    assert_contains(&err(&output), &["the agreement is open, but", "both sign"]);
 
     let line = format!("{propose} --id pallet --title Pallet\u{200d}17 {terms} holder=haulier");
     let id = done(place, &line).trim().to_owned();
     let title = r#""Pallet\u200d17""#;
     let summary = format!("holder: maker → haulier, {count} packs");
-    assert_has(&done(place, "agreement list haulier"), &[title]);
-    assert_has(&done(place, "member pending"), &["Pallet"]);
-    assert_has(
+    assert_contains(&done(place, "agreement list haulier"), &[title]);
+    assert_contains(&done(place, "member pending"), &["Pallet"]);
+    assert_contains(
         &done(place, &format!("agreement show {id}")),
         &[title, &summary, "packs/B1/0017"],
     );
 
     let accepted = done(place, &format!("agreement accept {id} --as haulier"));
-    assert_has(&accepted, &[title, &summary, "executed in block"]);
+    assert_contains(&accepted, &[title, &summary, "executed in block"]);
     assert!(accepted.lines().count() < 12, "{accepted}");
     assert_eq!(done(place, &line).trim(), id, "a retry is not tried again");
 
     done(place, &format!("agreement show {id} --proof p"));
     let proved = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
-    assert_has(&proved, &["(executed)", title, "holder: maker → haulier"]);
+    assert_contains(&proved, &["(executed)", title, "holder: maker → haulier"]);
 
     let changes = done(
         place,
@@ -240,7 +213,7 @@ fn a_field_that_varies_does_not_hide_the_holders(place: &Place) {
         "\"holder\" is maker in 7, haulier in 3",
         "something else in 2",
     ];
-    assert_has(&shown, &expected);
+    assert_contains(&shown, &expected);
 }
 
 fn a_closed_prefix_is_left_out(place: &Place) {
@@ -258,15 +231,15 @@ fn a_closed_prefix_is_left_out(place: &Place) {
     done(place, "submit --as maker set --under years/ n:=1");
     assert_eq!(done(place, "get years/2/a").trim(), r#"{"n":1}"#);
 
-    fs::write(place.path("large.toml"), "large = 'new.n > 5'").expect("written");
+    place.write("large.toml", "large = 'new.n > 5'");
     let output = place.run(&words(
         "space change years/ --rules large.toml --dry-run --as maker",
     ));
-    assert_has(&err(&output), &["years/2/a"]);
+    assert_contains(&err(&output), &["years/2/a"]);
 }
 
 async fn secret_records(place: &Place) {
-    let client = client_of(place, "maker");
+    let client = place.client_of("maker");
     let entries = client
         .entries()
         .with_keystore(Keystore::at(place.path("keys")));
@@ -329,14 +302,14 @@ fn agree_on_a_confidential_record(place: &Place) {
         place,
         &format!("agreement propose --as maker --with haulier --title t {set}"),
     );
-    assert_has(
+    assert_contains(
         &done(
             place,
             &format!("agreement accept {} --as haulier", id.trim()),
         ),
         &[SECRET],
     );
-    assert_has(
+    assert_contains(
         &done(place, "get _private/maker/deals/1 --as maker"),
         &["\"price\""],
     );

@@ -4,28 +4,20 @@
 //! simulator, and the program of the previous release in `campaign upgrade`.
 
 use std::fs;
-use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use consortium::api::Wait;
-use consortium::blocks::{GENESIS_VERSION, Genesis, LedgerRules};
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
+use consortium::blocks::{GENESIS_VERSION, LedgerRules};
 use consortium::committee::MemberId;
 use consortium::membership::register::Register;
 use consortium::membership::register::upgrade::{Payload, Upgrade};
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, assert_error, check_history, code, err};
+use crate::support::{Dev, Place, check_history, err};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
-}
-
-fn assert_refused(place: &Place, line: &str, says: &str) {
-    let output = place.run(&words(line));
-    assert_ne!(code(&output), 0, "{line}");
-    assert_error(&err(&output), says);
 }
 
 /// Waits until the member `name` reports that exactly the `expected` upgrades wait for its consent.
@@ -40,15 +32,11 @@ fn until_waiting(place: &Place, name: &str, expected: &Value) {
 /// Asserts that only a named client may write, and only until its name is revoked.
 fn assert_closed(place: &Place) {
     let put = "submit --dir ledger/alice --key billing put notes/1 hello";
-    assert_refused(place, put, "not_listed: client add NAME");
+    place.refuses(put, "not_listed: client add NAME");
     place.done(&words("client add billing --dir ledger/alice"));
     place.done(&words(put));
     place.done(&words("client revoke billing --dir ledger/alice"));
-    assert_refused(
-        place,
-        put,
-        "not_listed: this key of alice/billing was revoked",
-    );
+    place.refuses(put, "not_listed: this key of alice/billing was revoked");
 }
 
 #[test]
@@ -60,9 +48,9 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
         &words("--names alice,bob --format 2 --application kv"),
     );
     let close = "member client admit members --dir ledger";
-    assert_refused(&place, close, "needs_newer_format: needs format 3");
+    place.refuses(close, "needs_newer_format: needs format 3");
     let too_new = "upgrade consent --format 200 --dir ledger/alice";
-    assert_refused(&place, too_new, "needs_newer_program");
+    place.refuses(too_new, "needs_newer_program");
     assert!(!place.path("ledger/alice/upgrade.toml").exists());
 
     let pending = json("upgrade consent --format 3 --dir ledger/alice");
@@ -70,8 +58,7 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     let consents: Vec<&Value> = members.map(|member| &member["consents"]).collect();
     assert_eq!(consents, [true, false]);
     assert_eq!(pending["rules"]["format"], 2);
-    assert_refused(
-        &place,
+    place.refuses(
         "upgrade now --dir ledger/alice",
         "too_few_consents: Missing: bob",
     );
@@ -105,7 +92,7 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     place.agree(&["--dir", "ledger"], 2);
     assert_eq!(dev.0.end("INT"), Some(0));
     let founder = json("key generate --dir new").to_string();
-    fs::write(place.path("new.json"), founder).expect("written");
+    place.write("new.json", founder);
     let restore = place.run(&words("restore --dir ledger/alice --founder new.json"));
     assert!(err(&restore).contains("client restore"), "{restore:?}");
     assert!(err(&restore).contains("can execute twice"), "{restore:?}");
@@ -116,7 +103,7 @@ fn a_new_ledger_admits_only_members_and_their_clients() {
     let place = Place::new();
     place.done(&words("init --dir ledger --names alice"));
     place.open_api("ledger/alice");
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
+    let text = place.read("ledger/genesis.json");
     let genesis: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(genesis["parameters"]["clients"], "members");
     let _member = place.start("ledger/alice");
@@ -130,11 +117,11 @@ fn a_new_ledger_admits_only_members_and_their_clients() {
     let status = place.json(&words("status --dir ledger/alice"));
     let api = status["members"][0]["api"].as_str().expect("an address");
     let join = format!("member join --dir delta --genesis ledger/genesis.json --api {api}");
-    assert_refused(&place, &join, "not_listed: allowlist");
+    place.refuses(&join, "not_listed: allowlist");
     let invite = format!("member invite {key} --dir ledger/alice --name");
-    assert_refused(&place, &format!("{invite} a/b"), "invalid_name");
+    place.refuses(&format!("{invite} a/b"), "invalid_name");
     place.done(&words(&format!("{invite} dave")));
-    assert_refused(&place, &join, "invited_under_other_name");
+    place.refuses(&join, "invited_under_other_name");
     place.done(&words(&format!("{join} --name dave")));
 }
 
@@ -149,7 +136,7 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
         ));
     }
     let erasable = "submit put people/1 Ann --dir ledger";
-    assert_refused(place, erasable, "needs_upgrade");
+    place.refuses(erasable, "needs_upgrade");
     fill(place, "orders/old-");
 
     let mut results = Vec::new();
@@ -181,7 +168,7 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
 
     place.until_converted();
     json(erasable);
-    assert_refused(place, "submit put stray 1 --dir ledger", "undeclared");
+    place.refuses("submit put stray 1 --dir ledger", "undeclared");
     let stray = json!({"operation": {"put": {"key": "stray", "value": "1"}}});
     let (status, problem) = place.post("ledger/member-0", &stray);
     assert_eq!((status, &problem["code"]), (422, &json!("undeclared")));
@@ -223,10 +210,8 @@ fn an_idle_ledger_converts_its_records_and_its_old_proofs_still_verify() {
 
 /// Submits a switch to the next format, signed as a future release of the only member would sign.
 async fn submit_future_switch(place: &Place) {
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
-    let genesis = Genesis::from_json(&text).expect("a genesis file");
-    let register = Register::genesis(&genesis);
-    let identity = consortium_datadir::keys::identity(&place.path("ledger/alice")).expect("a key");
+    let register = Register::genesis(&place.genesis());
+    let identity = place.identity("alice");
     let from = register.rules_in_effect();
     let to = LedgerRules::new(from.format() + 1, 0);
     let signature = register.sign_consent(Upgrade { from, to }, &identity);
@@ -236,11 +221,7 @@ async fn submit_future_switch(place: &Place) {
     );
     let switch = Payload::Switch(Upgrade { from, to }, [consent].into());
 
-    let api = place.json(&words("status --dir ledger"))["members"][0]["api"].clone();
-    let api = Api::new(api.as_str().expect("an address")).expect("a valid address");
-    let rules = TrustRoot::of(&genesis).expect("a valid genesis file");
-    let (doors, options) = (Arc::new(HttpTransport(vec![api])), Options::default());
-    let client = Client::new(doors, rules, &genesis.parameters, identity, options);
+    let client = place.client_of("alice");
     let submitted = client.submit(switch.to_operation().to_bytes().into(), Wait::Durable);
     let result = submitted.await.expect("its block is certified").result;
     assert_eq!(result.map(|it| it.code), Some(0));
@@ -261,8 +242,7 @@ async fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_t
         });
         let says = format!("uses format {} from block 2", GENESIS_VERSION + 1);
         assert!(note.contains(&says), "{note}");
-        assert_refused(
-            &place,
+        place.refuses(
             "submit --dir ledger/alice --timeout 1 put a b",
             "timed_out: paused",
         );

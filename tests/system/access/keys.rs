@@ -3,7 +3,7 @@
 
 use std::time::SystemTime;
 
-use consortium::api::statements::{KeyToken, Statement};
+use consortium::api::statements::KeyToken;
 use consortium::client::Keystore;
 use consortium::crypto::Digest;
 
@@ -58,13 +58,7 @@ pub(crate) fn url(place: &Place, member: &str) -> String {
 }
 
 pub(crate) fn chain(place: &Place) -> Digest {
-    Genesis::from_json(&read(place, "genesis.json"))
-        .expect("a genesis file")
-        .chain()
-}
-
-pub(crate) fn identity(place: &Place, member: &str) -> SecretKey {
-    consortium_datadir::keys::identity(&place.path("ledger").join(member)).expect("a key")
+    place.genesis().chain()
 }
 
 fn caller(place: &Place, member: &str) -> Caller {
@@ -85,7 +79,7 @@ fn client_key(place: &Place, name: &str) -> SecretKey {
 /// Returns the claims of a token for `member` that expires in `seconds`.
 fn claims(place: &Place, member: &str, seconds: u64) -> KeyToken {
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("a time");
-    KeyToken::new(identity(place, member).public(), now.as_secs() + seconds)
+    KeyToken::new(place.identity(member).public(), now.as_secs() + seconds)
 }
 
 fn client_at(place: &Place, client: &str, member: &str) -> Caller {
@@ -246,7 +240,7 @@ fn a_jwt_library_signs_tokens(place: &Place) {
         let output = python()
             .args(["-c", PYJWT, &hex::encode(billing.seed())])
             .args([billing.public().to_string(), chain(place).to_string()])
-            .args([&identity(place, "bob").public().to_string(), change])
+            .args([&place.identity("bob").public().to_string(), change])
             .output()
             .expect("Python");
         assert!(output.status.success(), "{}", err(&output));

@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::Arc;
 
 use consortium::application::{kv, records};
-use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
+use consortium::blocks::{SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
 use rustls::ClientConfig;
@@ -59,7 +59,7 @@ fn read(place: &Place, file: &str) -> String {
 
 /// Replaces a file in the member's directory in one step.
 fn write(place: &Place, file: &str, text: &str) {
-    fs::write(place.path("draft"), text).expect("written");
+    place.write("draft", text);
     fs::rename(place.path("draft"), place.path(DIR).join(file)).expect(file);
 }
 
@@ -116,7 +116,7 @@ fn start(place: &Place) -> Running {
 
 /// Signs operations with a key that has no name. Their sequence numbers start at `first`.
 fn signed(place: &Place, first: u64, operations: &[Vec<u8>]) -> Vec<u8> {
-    let genesis = Genesis::from_json(&read(place, "genesis.json")).expect("a genesis file");
+    let genesis = place.genesis();
     let transactions = (first..).zip(operations).map(|(sequence, it)| Transaction {
         sequence,
         expiry: Height(1_000),

@@ -50,7 +50,7 @@ fn scopes_limit_what_a_caller_learns_and_does() {
 }
 
 fn a_dry_run_needs_the_keys_that_its_rules_read(place: &Place, billing: &mut Caller) {
-    fs::write(place.path("rules"), "known = 'get(new) != null'").expect("written");
+    place.write("rules", "known = 'get(new) != null'");
     run(place, "space create a/r/ --writers alice --rules rules");
     let mut dry_run = |key: &str, read: &str| {
         let operation = json!({"put": {"key": key, "value": json!(read).to_string()}});
@@ -305,7 +305,7 @@ fn results_reveal_only_readable_keys(place: &Place, billing: &mut Caller) {
     );
 
     // Sending one write of a batch does not open the others, although they have its signature.
-    let genesis = Genesis::from_json(&read(place, "genesis.json")).expect("a genesis file");
+    let genesis = place.genesis();
     let batch = [32, 33].map(|sequence| Transaction {
         sequence,
         expiry: Height(1_000),

@@ -174,7 +174,7 @@ fn assert_refused(ledger: &Ledger, store: &Store) {
 fn founders(ledger: &Ledger) -> [String; 4] {
     ["new-0", "new-1", "new-2", "new-3"].map(|dir| {
         let file = ledger.place.done(&["key", "generate", "--dir", dir]);
-        fs::write(ledger.place.path(&format!("{dir}.json")), file).expect("written");
+        ledger.place.write(&format!("{dir}.json"), file);
         format!("{dir}.json")
     })
 }

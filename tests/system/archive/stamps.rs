@@ -1,13 +1,13 @@
 //! Time stamps from `openssl ts` on the loopback address. See `docs/operate/time-stamps.md`.
 
 use std::fs;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
 use consortium_timestamps::testing::{Authority, Profile};
 use serde_json::Value;
 
-use crate::support::{Dev, Place, code, err, with_changed};
+use crate::support::{Dev, Place, Running, code, err, with_changed};
 
 const ARCHIVE: &str = "archive kept --dir ledger/member-0";
 const VERIFY: &str = "verify --genesis ledger/genesis.json --archive kept";
@@ -98,15 +98,6 @@ fn a_proof_is_dated_only_by_a_timely_stamp_of_a_named_authority() {
     );
 }
 
-/// A process that is killed even if the test fails.
-struct Follower(Child);
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).ok();
-    }
-}
-
 #[test]
 fn a_continuous_archive_stamps_by_itself() {
     let place = Place::new();
@@ -118,7 +109,7 @@ fn a_continuous_archive_stamps_by_itself() {
     assert_eq!(run(&place, "--dir ledger submit put greeting hello").0, 0);
 
     let mut command = place.program(&Vec::from_iter(line.split(' ')));
-    let _follower = Follower(command.stdout(Stdio::null()).spawn().unwrap());
+    let _follower = Running(command.stdout(Stdio::null()).spawn().unwrap());
     place.until("a stamp", || {
         let (_, report, _) = run(&place, &format!("{VERIFY} --timestamp-ca root.pem"));
         (report["time_stamps"]["trusted"] == 1).then_some(())

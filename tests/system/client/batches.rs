@@ -15,11 +15,6 @@ fn signer() -> SecretKey {
     SecretKey::from_seed([7; 32])
 }
 
-fn genesis(place: &Place) -> Genesis {
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("a ledger");
-    Genesis::from_json(&text).expect("a genesis file")
-}
-
 fn put(key: &str) -> Bytes {
     let key = key.as_bytes();
     let operation = Operation::Put { key, value: b"7" };
@@ -105,7 +100,7 @@ async fn writes_that_arrive_during_the_read_of_a_batch_share_its_block() {
 fn a_member_finds_an_id_in_its_file_before_and_after_a_restart() {
     let place = Place::new();
     place.found(&["--names", "alice"]);
-    let chain = genesis(&place).chain();
+    let chain = place.genesis().chain();
     let mut member = place.start(MEMBER);
 
     // The first 1,024 ids fill a chunk, which moves to the file.

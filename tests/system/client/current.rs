@@ -189,7 +189,7 @@ fn bill(place: &Place, cents: u64) -> u64 {
 /// Starts a desk that knows only Dave's member, and returns it with its address.
 fn start_desk(place: &Place) -> (Running, String) {
     fs::create_dir(place.path("desk")).unwrap();
-    fs::write(place.path("desk/desk.toml"), "listen = '127.0.0.1:0'").unwrap();
+    place.write("desk/desk.toml", "listen = '127.0.0.1:0'");
 
     let log = place.path("desk.log");
     let line = format!("desk start --key desk --desk-dir desk --dir {DAVE}");
@@ -207,7 +207,7 @@ fn every_read_is_current_or_refused() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
     let run = |line: &str| place.done(&words(line));
-    fs::write(place.path("rulebook.toml"), RULEBOOK).unwrap();
+    place.write("rulebook.toml", RULEBOOK);
     run("desk setup --as dave --dir ledger");
     for company in ["alice", "bob", "carol"] {
         run(&format!(
@@ -222,7 +222,7 @@ fn every_read_is_current_or_refused() {
     let (_desk, desk_url) = start_desk(&place);
     let readers = Readers {
         place: &place,
-        member_url: format!("http://{}", place.api_address(DAVE)),
+        member_url: place.url(DAVE),
         desk_url,
         desk_token: run("desk token add erp --read * --desk-dir desk")
             .trim()

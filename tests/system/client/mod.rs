@@ -3,11 +3,10 @@
 //! `behaviours` has what all clients share. The unit tests of the client have submissions on a
 //! simulated clock.
 
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Dev, Place, signal};
+use crate::support::{Dev, Place, apis, signal};
 use bytes::Bytes;
 use consortium::api::Wait;
 use consortium::application::kv::{KEY_BYTES_MAX, Operation};
@@ -35,14 +34,9 @@ struct Ledger {
 
 impl Ledger {
     fn of(place: &Place) -> Self {
-        let read = |name| fs::read_to_string(place.path(name)).expect("is there");
-        let cluster: Value = serde_json::from_str(&read("ledger/cluster.json")).expect("JSON");
-        let members = cluster["members"].as_array().expect("a list").iter();
-        let address = |member: &Value| member["api"].as_str().expect("an address").to_owned();
-        let doors = members.map(|member| Api::new(&address(member)).expect("an address"));
         Self {
-            genesis: Genesis::from_json(&read("ledger/genesis.json")).expect("a document"),
-            doors: doors.collect(),
+            genesis: place.genesis(),
+            doors: apis(&place.urls()),
         }
     }
 

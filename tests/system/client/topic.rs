@@ -32,17 +32,17 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// Starts a ledger of four members, so that one of them may lie.
-    pub(crate) fn of_four(options: &[&str]) -> Self {
-        Self::new(&[&["--members", "4"], options].concat())
+    pub(crate) fn of_four(options: &str) -> Self {
+        Self::new(&format!("--members 4 {options}"))
     }
 
     /// Starts a ledger with at least two companies, for rows in which no member is outvoted.
     pub(crate) fn of_two_or_more() -> Self {
-        Self::new(&["--members", &two_or_more().to_string()])
+        Self::new(&format!("--members {}", two_or_more()))
     }
 
     /// Starts a ledger with these options of `consortium dev`.
-    pub(crate) fn new(options: &[&str]) -> Self {
+    pub(crate) fn new(options: &str) -> Self {
         let place = Place::new();
         let dev = Dev::start(&place, options);
         Self {
@@ -141,9 +141,9 @@ impl Topic {
         place.done(&["client", "restore", "--dir", DIR]);
 
         // A scene finds the members in the file that `dev` writes.
-        let api = format!("http://{}", place.api_address(DIR));
+        let api = place.url(DIR);
         let cluster = json!({ "members": [{ "api": api }] }).to_string();
-        fs::write(place.path("ledger/cluster.json"), cluster).expect("written");
+        place.write("ledger/cluster.json", cluster);
         Self {
             clients: self.clients,
             ..Self::of(place, vec![member])

@@ -1,30 +1,26 @@
 //! What members store for a space that is confidential and forgettable, and when they erase it.
 
-use std::io::Read;
-use std::net::TcpStream;
 use std::process::Command;
 
 use super::*;
 use crate::forgetting::holding;
+use crate::support::exchange;
 
 const CLAIMS: &str = "_private/alice/claims/";
 
 impl Ledger {
     /// Sends a request for the forgettable value of `key` to dave, and returns the response.
     fn ask_dave(&self, method: &str, key: &str, rest: &str, body: &[u8]) -> String {
-        let address = self.api("dave").replace("http://", "");
-        let head = format!(
-            "{method} /v1/forgettable?key={key}{rest} HTTP/1.1\r\nhost: {address}\r\n\
-             connection: close\r\ncontent-type: application/octet-stream\r\n\
-             content-length: {}\r\n\r\n",
-            body.len()
-        );
-        let (mut stream, mut text) = (TcpStream::connect(address).expect("dave"), String::new());
-        stream
-            .write_all(&[head.as_bytes(), body].concat())
-            .expect("sent");
-        stream.read_to_string(&mut text).expect("a response");
-        text
+        let request = format!("{method} /v1/forgettable?key={key}{rest}");
+        let length = body.len();
+        let headers =
+            format!("content-type: application/octet-stream\r\ncontent-length: {length}\r\n");
+        exchange(
+            &self.place.api_address("ledger/dave"),
+            &request,
+            &headers,
+            body,
+        )
     }
 
     /// Waits until dave has the envelope for the stand-in in `shown`, and returns it.
@@ -67,8 +63,7 @@ pub(super) fn erasure_reaches_proposals_a_stopped_member_and_its_old_data(four: 
         "{plain}"
     );
 
-    let pid = four.member("dave")["pid"].as_u64().expect("a pid");
-    signal("KILL", pid.try_into().expect("a pid"));
+    signal("KILL", Dev::members(place)[3]);
     let (data, aside) = (
         place.path("ledger/dave/data"),
         place.path("ledger/dave/data.replaced-1"),

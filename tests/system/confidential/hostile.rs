@@ -16,7 +16,7 @@ use crate::client::liar::without_challenge;
 impl Ledger {
     /// Returns the operations that were sent through `front` since the last call.
     fn sent_through(&self, front: &Front) -> Vec<Bytes> {
-        let bounds = self.genesis().parameters.bounds();
+        let bounds = self.place.genesis().parameters.bounds();
         let groups = front.submitted().into_iter().flat_map(|body| {
             let group: SignedGroup = codec::decode(&body, body.len()).expect("a signed group");
             group.transactions(&bounds).expect("transactions")
@@ -50,7 +50,7 @@ impl Ledger {
 
 #[test]
 fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
-    let (four, runtime) = (Ledger::start(&FOUR), Runtime::new().expect("a runtime"));
+    let (four, runtime) = (Ledger::start(FOUR), Runtime::new().expect("a runtime"));
     let shell = four.shell();
     shell.done(&format!(
         "space create {DEALS} --readers bob --writers alice,bob --as alice"
@@ -126,7 +126,7 @@ fn adding_a_reader_sends_the_same_bytes_whatever_the_space_holds(four: &Ledger) 
 fn an_envelope_that_does_not_open_names_its_signer_and_stops_no_list(four: &Ledger, on: &Runtime) {
     let (shell, bad) = (four.shell(), format!("{DEALS}10"));
     on.block_on(async {
-        let (bob, key) = (four.client("bob"), bad.as_bytes());
+        let (bob, key) = (four.place.client_of("bob"), bad.as_bytes());
         let plain = Transaction::default().put(bad.clone(), "plain");
         let bytes = Operation::Transact(plain.clone())
             .to_bytes()
@@ -171,7 +171,7 @@ fn a_writer_seals_again_after_a_new_epoch_and_the_new_reader_lacks_the_past(
     on: &Runtime,
 ) {
     let (shell, key) = (four.shell(), format!("{DEALS}18"));
-    let keyring = on.block_on(async { Keyring::new(&four.client("bob"), None) });
+    let keyring = on.block_on(async { Keyring::new(&four.place.client_of("bob"), None) });
     shell.done("reading-key announce --as dave");
     assert_eq!(shell.json("reading-key replace --as bob")["generation"], 1);
     let named = format!("submit --as bob put {DEALS}19 once --id before");
@@ -265,7 +265,7 @@ fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Ledger) {
     shell.fails(&add, "no_reading_key: reading-key announce --key NAME");
     shell.done("reading-key announce --key shop");
     // The liar claims that its own key, which has a reading key, is that of bob/shop.
-    let own_key = crate::access::keys::identity(&four.place, "carol").public();
+    let own_key = four.place.identity("carol").public();
     liar.rewrite(move |path, text| {
         if !path.starts_with("/v1/signers") {
             return text;

@@ -3,20 +3,14 @@
 //! Secrecy is judged by searching every byte that a non-reader stores, logs or exchanges over HTTP.
 
 use std::fs;
-use std::io::Write;
 use std::path::Path;
-use std::process::Stdio;
-use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
-use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use self::front::Front;
-use crate::support::{Dev, Place, assert_error, code, err, signal};
+use crate::support::{Dev, Place, assert_error, code, err, signal, with_input};
 
 mod accepting;
 mod erasing;
@@ -44,7 +38,7 @@ const SECRETS: [&str; 8] = [
 const CONTROL: &str = "in the open";
 
 const OPEN_SPACE: &str = "space create open/ --writers everybody --as alice";
-const FOUR: [&str; 2] = ["--names", "alice,bob,carol,dave"];
+const FOUR: &str = "--names alice,bob,carol,dave";
 
 /// A `dev` ledger.
 struct Ledger {
@@ -53,44 +47,14 @@ struct Ledger {
 }
 
 impl Ledger {
-    fn start(options: &[&str]) -> Self {
+    fn start(options: &str) -> Self {
         let place = Place::new();
         let _dev = Dev::start(&place, options);
         Self { place, _dev }
     }
 
-    fn member(&self, name: &str) -> Value {
-        let text = fs::read_to_string(self.place.path("ledger/cluster.json")).expect("a ledger");
-        let cluster: Value = serde_json::from_str(&text).expect("JSON");
-        let mut members = cluster["members"].as_array().expect("a list").iter();
-        members
-            .find(|it| it["name"] == name)
-            .expect("a member")
-            .clone()
-    }
-
     fn api(&self, name: &str) -> String {
-        self.member(name)["api"].as_str().expect("a URL").to_owned()
-    }
-
-    fn genesis(&self) -> Genesis {
-        let text = fs::read_to_string(self.place.path("ledger/genesis.json"));
-        Genesis::from_json(&text.expect("a ledger")).expect("a genesis file")
-    }
-
-    /// Returns a client with the identity key of `name`. It must be called within a runtime.
-    fn client_at(&self, name: &str, urls: &[String]) -> Client {
-        let apis = urls.iter().map(|url| Api::new(url).expect("a URL"));
-        let secret = keys::identity(&self.place.path("ledger").join(name)).expect("a key");
-        let (genesis, apis) = (self.genesis(), Arc::new(HttpTransport(apis.collect())));
-        let trust = TrustRoot::of(&genesis).expect("a valid genesis file");
-        Client::new(apis, trust, &genesis.parameters, secret, Options::default())
-    }
-
-    /// Like [`Ledger::client_at`], for the members in [`FOUR`].
-    fn client(&self, name: &str) -> Client {
-        let urls = FOUR[1].split(',').map(|member| self.api(member));
-        self.client_at(name, &Vec::from_iter(urls))
+        self.place.url(&format!("ledger/{name}"))
     }
 
     /// Returns a shell that reaches all members directly.
@@ -123,16 +87,8 @@ impl Shell<'_> {
         let words = shlex::split(&format!("{line} {}", self.options)).expect("closed quotes");
         let mut command = self
             .place
-            .program(&Vec::from_iter(words.iter().map(|it| &it[..])));
-        let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = piped.stderr(Stdio::piped()).spawn().expect("it starts");
-        let written = child
-            .stdin
-            .take()
-            .expect("piped")
-            .write_all(input.as_bytes());
-        written.expect("it reads its input");
-        let output = child.wait_with_output().expect("it ends");
+            .program(&Vec::from_iter(words.iter().map(String::as_str)));
+        let output = with_input(&mut command, input);
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         (code(&output), printed, err(&output))
     }
@@ -206,7 +162,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 
 #[test]
 fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
-    let four = Ledger::start(&FOUR);
+    let four = Ledger::start(FOUR);
     // Every command goes through carol, who is not a reader and records all requests and responses.
     let carol = Front::new(&four.api("carol"));
     let (shell, place) = (four.through(&[&carol]), &four.place);
@@ -270,8 +226,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     assert!(place.path("ledger/carol/member.log").is_file());
 
     // Bob loses everything but his identity key and the public genesis file.
-    let pid = four.member("bob")["pid"].as_u64().expect("a pid");
-    signal("KILL", pid.try_into().expect("a pid"));
+    signal("KILL", Dev::members(place)[1]);
     fs::create_dir(place.path("bob")).expect("a directory");
     for (from, to) in [
         ("bob/identity.key", "identity.key"),
@@ -330,11 +285,11 @@ fn visible_names(shell: &Shell<'_>) {
         said.contains("alice wrote the value \"price 120\" as version 1"),
         "{said}"
     );
-    let file = fs::read_to_string(shell.place.path("p")).expect("a disclosure");
+    let file = shell.place.read("p");
     assert!(!contains(file.as_bytes(), "price 135"));
 
     let forged = file.replace(&hex::encode("price 120"), &hex::encode("price 100"));
-    fs::write(shell.place.path("p"), forged).expect("a file");
+    shell.place.write("p", forged);
     assert_eq!(code(&shell.place.run(&verify)), 4);
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn a_key_that_only_looks_like_a_hidden_name_is_reported(four: &
         "space create {BIDS} --readers bob --writers alice,bob --hide-keys --as alice"
     ));
     four.place.agree(&["--dir", "ledger"], 4);
-    let [alice, bob] = ["alice", "bob"].map(|name| Keyring::new(&four.client(name), None));
+    let [alice, bob] = ["alice", "bob"].map(|name| Keyring::new(&four.place.client_of(name), None));
     let [plain, digits, unused, long] =
         [("plain", 1), ("1", 64), ("2", 64), ("n", 900)].map(|(it, count)| key(&it.repeat(count)));
     let empty = Transaction::default;

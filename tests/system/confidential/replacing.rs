@@ -38,7 +38,7 @@ impl Shell<'_> {
 #[test]
 #[ignore = "long: the next two tests also replace and revoke keys"]
 fn spaces_and_agreements_follow_their_keys() {
-    let four = Ledger::start(&FOUR);
+    let four = Ledger::start(FOUR);
     for line in [
         OPEN_SPACE.to_owned(),
         "client add shop --may read,submit --as bob".to_owned(),

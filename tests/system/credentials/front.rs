@@ -20,18 +20,19 @@ use tokio_rustls::TlsAcceptor;
 
 use super::file;
 
-/// Returns the front's own response to a request, or `None` to pass the request on.
-type Rule = Box<dyn FnMut(&Parts) -> Option<Response<Body>> + Send>;
+/// Returns the front's own response to a request, or `None` to pass the request on. It may
+/// change the request first.
+type Rule = Box<dyn FnMut(&mut Parts) -> Option<Response<Body>> + Send>;
 
 #[derive(Clone)]
-pub(super) struct Front {
-    pub(super) url: String,
+pub(crate) struct Front {
+    pub(crate) url: String,
     member: String,
     rule: Arc<Mutex<Rule>>,
 }
 
 impl Front {
-    pub(super) async fn start(member: &str, tls: Option<TlsAcceptor>) -> Self {
+    pub(crate) async fn start(member: &str, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("it is bound").port();
         let scheme = if tls.is_some() { "https" } else { "http" };
@@ -63,7 +64,10 @@ impl Front {
         front
     }
 
-    pub(super) fn set(&self, rule: impl FnMut(&Parts) -> Option<Response<Body>> + Send + 'static) {
+    pub(crate) fn set(
+        &self,
+        rule: impl FnMut(&mut Parts) -> Option<Response<Body>> + Send + 'static,
+    ) {
         *self.rule.lock().expect("no rule panics") = Box::new(rule);
     }
 
@@ -74,15 +78,17 @@ impl Front {
     }
 
     async fn respond(&self, request: Request<Incoming>) -> Result<Response<Body>, axum::Error> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         let body = to_bytes(Body::new(body), usize::MAX).await?;
-        if let Some(response) = self.rule.lock().expect("no rule panics")(&head) {
+        if let Some(response) = self.rule.lock().expect("no rule panics")(&mut head) {
             return Ok(response);
         }
         let passed =
             consortium_testing::http().request(head.method, format!("{}{}", self.member, head.uri));
         let answer = passed.headers(head.headers).body(body).send().await;
-        let answer = answer.map_err(axum::Error::new)?;
+        let Ok(answer) = answer else {
+            return Ok(page(502, ("server", "proxy")).expect("a response"));
+        };
         let response = Response::builder().status(answer.status());
         let response = response.body(Body::from_stream(answer.bytes_stream()));
         response.map_err(axum::Error::new)
@@ -122,7 +128,7 @@ pub(super) fn problem(status: u16, code: &str, message: &str) -> Option<Response
 }
 
 /// Returns a response like a proxy's, with one header and no JSON.
-pub(super) fn page(status: u16, header: (&str, &str)) -> Option<Response<Body>> {
+pub(crate) fn page(status: u16, header: (&str, &str)) -> Option<Response<Body>> {
     let response = Response::builder().status(status);
     let response = response.header(header.0, header.1);
     response.body("<h1>no</h1>".into()).ok()

@@ -4,7 +4,7 @@
 //! `server.pem` and `expired.pem` are for `localhost`, and are marked as authorities, as `openssl
 //! req -x509` does. `client.pem` is for `billing`.
 
-mod front;
+pub(crate) mod front;
 mod scopes;
 
 use std::fs;
@@ -57,16 +57,6 @@ fn fails(place: &Place, line: &str, exit: i32, expected: &str) -> String {
     said
 }
 
-fn genesis(place: &Place) -> Genesis {
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
-    Genesis::from_json(&text).expect("a genesis file")
-}
-
-fn cluster(place: &Place) -> serde_json::Value {
-    let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("it exists");
-    serde_json::from_str(&text).expect("JSON")
-}
-
 fn client(genesis: &Genesis, apis: Vec<Api>) -> Client {
     let options = Options {
         limit: FOREVER,
@@ -87,8 +77,8 @@ fn clients_name_what_is_wrong_with_a_server_and_use_the_members_that_accept_them
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
     done(&place, "--dir ledger submit put k v");
-    let cluster = cluster(&place);
-    let url = |number: usize| cluster["members"][number]["api"].as_str().expect("a URL");
+    let urls = place.urls();
+    let url = |number: usize| urls[number].as_str();
     place.until("the member that is read has the value", || {
         (place.run(&["get", "k", "--api", url(0)]).stdout == b"v\n").then_some(())
     });
@@ -111,7 +101,7 @@ async fn one_member_cannot_call_a_value_forgotten(place: &Place, fronts: &[Front
     );
     fronts.iter().for_each(|front| front.set(|_| None));
     let api = |front: &Front| Api::new(&front.url).expect("an address");
-    let entries = client(&genesis(place), fronts.iter().map(api).collect()).entries();
+    let entries = client(&place.genesis(), fronts.iter().map(api).collect()).entries();
     entries
         .write("people/1", "Ann")
         .await
@@ -184,7 +174,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
         entries.push(serde_json::json!({"url": front.url, "token": format!("s3cret-{number}")}));
     }
     let document = serde_json::json!({ "members": entries }).to_string();
-    fs::write(place.path("all.json"), &document).expect("written");
+    place.write("all.json", &document);
     // `status` gives a member less than half a second, which a busy machine can exceed.
     place.until("every member accepts its token", || {
         let output = place.run(&["status", "--credentials", "all.json", "-o", "json"]);
@@ -193,18 +183,14 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
         (0..4).all(is_reachable).then_some(())
     });
     let one_wrong = document.replace("s3cret-2", "s3cret+2");
-    fs::write(place.path("one.json"), one_wrong).expect("written");
+    place.write("one.json", one_wrong);
     place.until("the status names the rejection", || {
         let output = place.run(&["status", "--credentials", "one.json"]);
         let table = String::from_utf8_lossy(&output.stdout);
         (table.matches("no access").count() == 1 && table.contains("is unknown")).then_some(())
     });
 
-    fs::write(
-        place.path("wrong.json"),
-        document.replace("s3cret-", "s3cret+"),
-    )
-    .expect("written");
+    place.write("wrong.json", document.replace("s3cret-", "s3cret+"));
     let urls = fronts.each_ref().map(|front| front.url.as_str());
     let expected = format!("unauthenticated: is unknown*{}", urls.join("*"));
     for command in [
@@ -231,7 +217,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
         .output()
         .expect("it runs");
     assert_eq!(code(&output), 0, "{}", err(&output));
-    fs::write(place.path("token"), "\u{feff}s3cret-0\r\n").expect("written");
+    place.write("token", "\u{feff}s3cret-0\r\n");
     let with_token = format!("get k --token-file token --api {first}");
     assert_eq!(done(place, &with_token), "v\n");
     fails(
@@ -248,7 +234,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
 }
 
 async fn one_member_that_accepts_the_client_is_enough(place: &Place, fronts: &[Front; 4]) {
-    let genesis = genesis(place);
+    let genesis = place.genesis();
     let rules = TrustRoot::of(&genesis).expect("valid rules");
     let token = Credentials::default().with_token("t").expect("a token");
     let api = |front: &Front| Api::with_credentials(&front.url, &token).expect("an address");
@@ -305,7 +291,7 @@ async fn one_member_that_accepts_the_client_is_enough(place: &Place, fronts: &[F
 }
 
 async fn a_denial_after_a_possible_acceptance_is_not_a_rejection(place: &Place, front: &Front) {
-    let client = client(&genesis(place), vec![Api::new(&front.url).expect("a URL")]);
+    let client = client(&place.genesis(), vec![Api::new(&front.url).expect("a URL")]);
     let mut posts = 0;
     front.set(move |head| {
         posts += usize::from(head.method == Method::POST);
@@ -328,7 +314,7 @@ async fn a_denial_after_a_possible_acceptance_is_not_a_rejection(place: &Place, 
 }
 
 async fn a_rate_limit_delays_requests(place: &Place, front: &Front) {
-    let (genesis, api) = (genesis(place), Api::new(&front.url).expect("a URL"));
+    let (genesis, api) = (place.genesis(), Api::new(&front.url).expect("a URL"));
     let limited = Arc::new(AtomicUsize::new(0));
     let (counter, mut seen) = (Arc::clone(&limited), Vec::new());
     front.set(move |head| {

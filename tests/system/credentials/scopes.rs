@@ -4,11 +4,11 @@ use consortium::api::{EventFilter, Problem};
 use consortium::application::records::{Code, Condition, Transaction};
 use consortium::client::CredentialsFile;
 use consortium::client::entries::{Entries, Error};
-use consortium_datadir::keys;
 use consortium_testing::until_async;
 use serde_json::json;
 
 use super::*;
+use crate::support::connect;
 
 const MEMBERS: [&str; 4] = [
     "ledger/member-0",
@@ -67,16 +67,16 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
         "secret\n"
     );
     done(&place, "--dir ledger/member-2 member list");
-    let cluster = cluster(&place);
+    let urls = place.urls();
     for name in ["billing", "audit"] {
         let entry = |(number, dir): (usize, &&str)| {
-            let url = cluster["members"][number]["api"].as_str().expect("a URL");
+            let url = &urls[number];
             let (token, ca) = (format!("{dir}-{name}.token"), format!("{dir}/api.crt"));
             json!({"url": url.replace("127.0.0.1", "localhost"), "token_file": token, "ca": ca})
         };
         let members: Vec<_> = MEMBERS.iter().enumerate().map(entry).collect();
         let document = json!({ "members": members }).to_string();
-        fs::write(place.path(&format!("{name}.json")), document).expect("written");
+        place.write(&format!("{name}.json"), document);
     }
     let url = apis(&place, "audit.json")[0].base().to_owned();
     let line = format!("get wages/1 --api {url} --ca ledger/member-0/api.crt");
@@ -110,7 +110,7 @@ fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
 
 fn a_prefix_token_reads_a_document(place: &Place) {
     let billing = |line: &str| format!("{VERIFIED} billing.json {line}");
-    fs::write(place.path("scan.pdf"), "scanned").expect("written");
+    place.write("scan.pdf", "scanned");
 
     // This is the prefix's last key, so the proof of a query would show a foreign one.
     done(place, "--dir ledger file put bills/scans/1 scan.pdf");
@@ -154,7 +154,7 @@ fn a_prefix_token_works_on_the_command_line(place: &Place) {
 
 fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
     let billing = |line: &str| done(place, &format!("{VERIFIED} billing.json {line}"));
-    fs::write(place.path("rows.csv"), "id,item\na,gears\nb,bolts\n").expect("written");
+    place.write("rows.csv", "id,item\na,gears\nb,bolts\n");
     for _ in 0..2 {
         billing("import rows.csv --prefix bills/open/rows/ --key-column id");
     }
@@ -227,7 +227,7 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
     runtime.block_on(async {
         let all = apis(place, "billing.json");
         let read = async |apis: &[Api]| {
-            let client = client(&genesis(place), apis.to_vec());
+            let client = client(&place.genesis(), apis.to_vec());
             client.get_value(b"bills/old/a/1").await
         };
         assert_eq!(read(&all).await, Ok(Some("paid".into())));
@@ -242,11 +242,7 @@ fn a_prefix_token_reads_the_closed_keys_that_enough_members_serve(
 
 /// Returns the entries that the owner of the spaces reaches through `apis`.
 fn entries_of_owner(place: &Place, apis: &[Api]) -> Entries {
-    let genesis = genesis(place);
-    let members = Arc::new(HttpTransport(apis.to_vec()));
-    let trust = TrustRoot::of(&genesis).expect("valid rules");
-    let key = keys::identity(&place.path(MEMBERS[0])).expect("a key");
-    let client = Client::new(members, trust, &genesis.parameters, key, Options::default());
+    let client = connect(&place.genesis(), apis.to_vec(), place.identity("member-0"));
     let keystore = Keystore::at(place.path("ids"));
     client.entries().with_keystore(keystore)
 }
@@ -324,7 +320,7 @@ async fn a_prefix_token_writes_plain_and_forgettable_entries(place: &Place) {
 }
 
 async fn a_prefix_token_works_in_rust(place: &Place) {
-    let genesis = genesis(place);
+    let genesis = place.genesis();
     let all = apis(place, "billing.json");
     for (key, apis) in [
         (b"bills/open/3", all.clone()),
@@ -361,7 +357,7 @@ async fn a_prefix_token_works_in_rust(place: &Place) {
 }
 
 async fn a_stream_survives_a_new_token_and_ends_with_a_revoked_one(place: &Place) {
-    let rules = TrustRoot::of(&genesis(place)).expect("valid rules");
+    let rules = TrustRoot::of(&place.genesis()).expect("valid rules");
     let members = Members::new(apis(place, "audit.json"), FOREVER);
     let mut events = members.events(0).verified(&rules);
     events.next().await.expect("the first event");

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, Running, assert_error, code, err};
+use crate::support::{Dev, Place, Running, assert_error, code, curl, err};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const BOB: &str = "ledger/bob";
@@ -37,10 +37,6 @@ fn deliver(place: &Place, name: &str, options: &[&str]) -> Running {
             .spawn()
             .expect("it starts"),
     )
-}
-
-fn write(place: &Place, file: &str, text: &str) {
-    fs::write(place.path(file), text).expect("it is writable");
 }
 
 /// Returns the complete lines of JSON in `file`.
@@ -99,8 +95,8 @@ fn webhook(place: &Place) -> Option<(Running, String)> {
         consortium_testing::skip("Python with standardwebhooks and cloudevents is not installed");
         return None;
     }
-    write(place, "receiver.secret", OLD_SECRET);
-    write(place, "hook.secret", OLD_SECRET);
+    place.write("receiver.secret", OLD_SECRET);
+    place.write("hook.secret", OLD_SECRET);
     let mut command = Command::new(python);
     command.arg(format!("{ROOT}/tests/system/deliver/receiver.py"));
     command.stderr(File::create(place.path("receiver.log")).expect("a file"));
@@ -142,7 +138,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     );
 
     // The receiver closes the connection, and then redirects, while the delivery is killed.
-    write(place, "status", "0");
+    place.write("status", "0");
     bob(place, "submit put a/1 one");
     bob(place, "submit put b/1 elsewhere");
     assert_eq!(
@@ -152,7 +148,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     bob(place, "submit del a/1");
     let attempt = await_request("a/1", 0);
     first.kill();
-    write(place, "status", "307");
+    place.write("status", "307");
     let second = deliver(place, "erp", &options);
     assert_eq!(await_request("a/1", 307)["message"], attempt["message"]);
     fs::remove_file(place.path("status")).expect("it exists");
@@ -161,13 +157,9 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     bob(place, "submit put a/3 three");
     let wrong = place.run(&["deliver", "erp", "--dir", BOB, "--skip", "0.gap"]);
     assert_error(&err(&wrong), "delivery_failed: only the event or gap");
-    let api = place.json(&["status", "--dir", BOB])["members"][0]["api"].take();
-    let metrics = format!("{}/metrics", api.as_str().expect("an address"));
+    let metrics = format!("{}/metrics", place.url(BOB));
     place.until("the metric of the alert", || {
-        let scraped = Command::new("curl")
-            .args(["-s", "--noproxy", "*", &metrics])
-            .output();
-        let text = String::from_utf8(scraped.expect("curl runs").stdout).ok()?;
+        let text = curl(&metrics);
         let series = "consortium_deliver_blocked_seconds{command=\"deliver\",id=\"deliver-erp\"} ";
         (!text.split_once(series)?.1.starts_with('0')).then_some(())
     });
@@ -179,10 +171,10 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
         [&json!(id)]
     );
 
-    write(place, "receiver.secret", NEW_SECRET);
+    place.write("receiver.secret", NEW_SECRET);
     bob(place, "submit put a/4 four");
     await_request("a/4", 401);
-    write(place, "hook.secret", &[OLD_SECRET, NEW_SECRET].concat());
+    place.write("hook.secret", &[OLD_SECRET, NEW_SECRET].concat());
     await_request("a/4", 204);
     place.until("a healthy job", || {
         (code(&place.run(&["status", "--check", "--dir", BOB])) == 0).then_some(())
@@ -201,7 +193,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
         json!(["consortium.key.put", "a/4", "four"]),
     ];
     assert_eq!(Vec::from_iter(requests.iter().map(summary)), expected);
-    let log = fs::read_to_string(place.path("erp.log")).expect("a log");
+    let log = place.read("erp.log");
     assert!(!log.contains("hush"), "{log}");
 }
 
@@ -218,8 +210,8 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
     };
 
     // Editors on Windows add a byte order mark.
-    write(place, "hook.secret", &format!("\u{feff}{OLD_SECRET}"));
-    write(place, "headers", "\u{feff}Authorization: Bearer hush1\r\n");
+    place.write("hook.secret", &format!("\u{feff}{OLD_SECRET}"));
+    place.write("headers", "\u{feff}Authorization: Bearer hush1\r\n");
     let options = format!(
         "--prefix a/ --to {url} --secret-file hook.secret --headers-file headers --binary-mode \
          --json-values"
@@ -239,7 +231,7 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
     assert_eq!(first["data"]["encoding"], "json");
     assert_eq!(await_request("a/2")["data"]["value"], "two");
 
-    write(place, "headers", "Authorization: Bearer hush2");
+    place.write("headers", "Authorization: Bearer hush2");
     for space in ["c/", "a/c/"] {
         bob(place, &format!("space create {space} --writers everybody"));
         bob(place, &format!("submit put {space}1 one"));
@@ -248,7 +240,7 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
     assert_eq!(await_request("a/")["authorization"], "Bearer hush2");
 
     for (status, cause) in [("429", "Retry-After"), ("410", "Nothing more is sent")] {
-        write(place, "status", status);
+        place.write("status", status);
         bob(place, &format!("submit put a/{status} one"));
         skip_as_advised(place, "erp", cause);
     }
@@ -262,7 +254,7 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
     let expected = [odd_key, "a/2", "a/c/1", "a/", "a/429", "a/410", "a/last"];
     assert_eq!(keys, expected);
     assert!(is_in_strict_order(&requests), "{requests:?}");
-    let log = fs::read_to_string(place.path("erp.log")).expect("a log");
+    let log = place.read("erp.log");
     assert!(!log.contains("hush"), "{log}");
 }
 
@@ -369,10 +361,7 @@ fn kcat_publishes_every_event_in_order_although_the_delivery_is_killed() {
     let produce = format!("-- kcat -P -b {broker} -t ledger -p 0 -X acks=all -X max.in.flight=1");
     let produce = Vec::from_iter(produce.split(' '));
     let puts = (0..COUNT).map(|number| format!("put key/{number} {number}\n"));
-    write(place, "puts", &String::from_iter(puts));
-    let mut submit = place.program(&["submit", "--dir", BOB, "-"]);
-    submit.stdin(File::open(place.path("puts")).expect("it was written"));
-    assert_eq!(code(&submit.output().expect("it runs")), 0);
+    place.feed(&["submit", "--dir", BOB, "-"], &String::from_iter(puts));
 
     for count in [COUNT / 5, COUNT / 2, COUNT] {
         let _killed = deliver(place, "bus", &produce);

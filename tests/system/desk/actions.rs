@@ -297,7 +297,7 @@ async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
     let changed = QUESTIONS
         .replace("GBP", "EUR")
         .replace("answers == 0", "fee > 0");
-    std::fs::write(world.place.path("rulebook.toml"), changed).unwrap();
+    world.place.write("rulebook.toml", changed);
     let plan = world.run("bob", "rulebook plan rulebook.toml");
     for part in [r#"becomes "EUR". It was "GBP""#, "old figures", "`fee > 0`"] {
         assert!(plan.contains(part), "{plan}");

@@ -165,7 +165,7 @@ async fn two_companies_hand_over_with_a_private_price_and_a_document() {
 
     let request = pharmacist.request(Method::GET, "/v1/spaces/deliveries/proof?key=17");
     let proof = request.send().await.unwrap().bytes().await.unwrap();
-    fs::write(world.place.path("17.proof"), proof).unwrap();
+    world.place.write("17.proof", proof);
     let verify = [
         "verify",
         "--genesis",

@@ -1,6 +1,5 @@
 //! Imports the building project's bill as the lines of an order that both parties sign.
 
-use std::fs;
 use std::io::{Cursor, Write};
 
 use reqwest::Url;
@@ -105,7 +104,7 @@ async fn a_bill_becomes_an_order_that_both_parties_sign() {
         assert_eq!(code(&output), exit, "{}", err(&output));
         assert_messages(&err(&output), exit, pattern);
     };
-    fs::write(world.place.path("bill.xlsx"), bill(20)).unwrap();
+    world.place.write("bill.xlsx", bill(20));
     fails(
         "--lines items --save-layout first.toml",
         2,
@@ -152,7 +151,7 @@ async fn a_bill_becomes_an_order_that_both_parties_sign() {
         "{refusal}"
     );
 
-    let saved = fs::read_to_string(world.place.path("bill.toml")).unwrap();
+    let saved = world.place.read("bill.toml");
     let mut layout = upload("import-layouts", &saved).await.unwrap()["layout"].take();
     layout["constants"]["number"] = "E2".into();
 

@@ -1,7 +1,5 @@
 //! Auditors, readers, writers and a running desk check a private total whose records are closed.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
 use super::world::{Caller, World, text};
@@ -31,7 +29,7 @@ actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
 fn start() -> World {
     let place = Place::new();
     place.found(&["--names", "alice"]);
-    fs::write(place.path("rulebook.toml"), RULEBOOK).unwrap();
+    place.write("rulebook.toml", RULEBOOK);
 
     let dev = Dev::start(&place, &[]);
     let world = World { place, dev };

@@ -1,13 +1,9 @@
 //! Closes the first year of the building project, with one step at each company that has written.
 
 use std::fs;
-use std::sync::Arc;
 
 use consortium::api::Wait;
 use consortium::application::records::Operation;
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
-use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use super::world::{World, problem, set, text};
@@ -42,22 +38,6 @@ fn closings(world: &World) -> Vec<Value> {
     shown["closings"].as_array().cloned().unwrap_or_default()
 }
 
-fn client_of(world: &World, company: &str) -> Client {
-    let genesis = fs::read_to_string(world.place.path("ledger/genesis.json")).unwrap();
-    let genesis = Genesis::from_json(&genesis).unwrap();
-    let apis = world.member_urls().map(|url| Api::new(&url).unwrap());
-    let transport = Arc::new(HttpTransport(apis.into()));
-    let trust = TrustRoot::of(&genesis).unwrap();
-    let key = keys::identity(&world.place.path(&format!("ledger/{company}"))).unwrap();
-    Client::new(
-        transport,
-        trust,
-        &genesis.parameters,
-        key,
-        Options::default(),
-    )
-}
-
 fn set_status(world: &World, company: &str, number: u8, status: &str) {
     let line = format!("submit set defects/2026/{number} status={status} --as {company}");
     world.run(company, &line);
@@ -68,7 +48,7 @@ fn first_year() -> World {
     let place = Place::new();
     let dev = Dev::start(&place, &["--names", &COMPANIES.join(",")]);
     let world = World { place, dev };
-    fs::write(world.place.path("rulebook.toml"), RULEBOOK).unwrap();
+    world.place.write("rulebook.toml", RULEBOOK);
     for company in COMPANIES {
         world.run(
             company,
@@ -226,7 +206,7 @@ async fn a_closing_waits_for_an_unfinished_record_and_for_the_consent_of_a_desk(
     erp.until(unpaid, "/actions/0/name", "pay".into()).await;
 
     // The members refuse an unfinished record, whichever program asks.
-    let client = client_of(world, "alice");
+    let client = world.place.client_of("alice");
     let close = Operation::Close("bills/b/".into()).to_bytes().unwrap();
     let submitted = client
         .submit(bytes::Bytes::from(close), Wait::Durable)

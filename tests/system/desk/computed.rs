@@ -1,12 +1,7 @@
 //! The desk, the command line and imports get computed fields, defaults and totals alike.
 
-use std::fs;
-use std::sync::Arc;
-
-use consortium::blocks::Genesis;
+use consortium::client::Keystore;
 use consortium::client::entries::Error;
-use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
-use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use super::world::{Caller, Desk, World, problem, put, set, text};
@@ -145,7 +140,7 @@ async fn totals_follow_the_rights_to_their_records(desk: &Desk<'_>, erp: &Caller
 
 async fn a_repeated_import_takes_no_further_numbers(world: &World, erp: &Caller) {
     let import = |sheet: &str, options: &str| {
-        fs::write(world.place.path("sheet.csv"), sheet).unwrap();
+        world.place.write("sheet.csv", sheet);
         let line = format!("import sheet.csv --prefix certificates/ --as alice{options}");
         world.command("alice", &line).output().unwrap()
     };
@@ -189,16 +184,7 @@ async fn a_repeated_import_takes_no_further_numbers(world: &World, erp: &Caller)
 }
 
 async fn an_acceptance_that_loses_a_race_is_checked_again(world: &World) {
-    let genesis = fs::read_to_string(world.place.path("ledger/genesis.json")).unwrap();
-    let genesis = Genesis::from_json(&genesis).unwrap();
-    let members = world.member_urls().map(|url| Api::new(&url).unwrap());
-    let client = Client::new(
-        Arc::new(HttpTransport(members.into())),
-        TrustRoot::of(&genesis).unwrap(),
-        &genesis.parameters,
-        keys::identity(&world.place.path("ledger/bob")).unwrap(),
-        Options::default(),
-    );
+    let client = world.place.client_of("bob");
     let keystore = Keystore::at(world.place.path("bob/home"));
     let bob = client.entries().with_keystore(keystore);
 

@@ -199,9 +199,7 @@ async fn a_renamed_space_still_needs_two_people() {
         .replace("[spaces.packs]", "[spaces.boxes]\nprefix = 'packs/'")
         .replace("[spaces.packs.rules]", "[spaces.boxes.rules]")
         .replace("[spaces.replies]", "[spaces.packs]\nprefix = 'replies/'");
-    fs::write(path, renamed).unwrap();
-    world.run("alice", "rulebook propose rulebook.toml --as alice");
-    world.run("bob", "rulebook approve rulebook.toml --as bob");
+    world.revise(&renamed);
 
     // The feed tells of the new rulebook, also when the desk must ask the members for it.
     let feed = format!("/v1/changes?after={}&space=boxes", text(&list["cursor"]));
@@ -322,9 +320,9 @@ async fn a_partners_new_identity_key_fails_a_check_and_stops_private_writes() {
     let (old_id, _) = row.split_once(' ').unwrap();
 
     let new = world.run("bob", "key generate --dir new --name bob -o json");
-    fs::write(place.path("new.json"), new).unwrap();
+    place.write("new.json", new);
     world.run("alice", "member replace bob new.json");
-    let api = format!("http://{}", place.api_address("ledger/alice"));
+    let api = place.url("ledger/alice");
     let join = format!("member join --dir new --genesis ledger/genesis.json --api {api}");
     world.run("bob", &join);
     let _running = place.start("new");

@@ -122,7 +122,7 @@ async fn people_are_told_once_what_they_may_know_through_an_outage_and_a_restart
         return consortium_testing::skip("aiosmtpd is not installed");
     }
     let world = World::with_rulebook(RULEBOOK);
-    let save = |name, text: &str| fs::write(world.place.path(name), text).unwrap();
+    let save = |name, text: &str| world.place.write(name, text);
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     save("mail.crt", &issued.cert.pem());
     save("mail.key", &issued.signing_key.serialize_pem());
@@ -212,7 +212,7 @@ async fn a_refusing_relay_or_provider_fails_the_health_check_but_a_wrong_address
         return consortium_testing::skip("aiosmtpd is not installed");
     }
     let world = World::with_rulebook(RULEBOOK);
-    let save = |name, text: &str| fs::write(world.place.path(name), text).unwrap();
+    let save = |name, text: &str| world.place.write(name, text);
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     save("mail.crt", &issued.cert.pem());
     save("roots.pem", &issued.cert.pem());
@@ -261,8 +261,8 @@ async fn a_refusing_relay_or_provider_fails_the_health_check_but_a_wrong_address
 }
 
 async fn tokens_are_renewed_and_stay_out_of_the_log(world: &World) {
-    let save = |name, text: &str| fs::write(world.place.path(name), text).unwrap();
-    let read = |name| fs::read_to_string(world.place.path(name)).unwrap();
+    let save = |name, text: &str| world.place.write(name, text);
+    let read = |name| world.place.read(name);
     let (mut provider, issuer) = start_provider("in-token");
     writeln!(provider.0.stdin.as_mut().unwrap(), "{issuer}/unused").unwrap();
     let (_server, settings) = start_server(world, &["starttls", &issuer]);

@@ -243,10 +243,7 @@ fields = { text = 'text', days = { type = 'integer', default = 30 } }
     let note = [put("notes", "1", 0, json!({"text": "new"}))];
     let proposed = here.propose("bob", &note).await.unwrap();
 
-    let changed = rulebook.replace("30", "60");
-    fs::write(world.place.path("rulebook.toml"), changed).unwrap();
-    world.run("alice", "rulebook propose rulebook.toml --as alice");
-    world.run("bob", "rulebook approve rulebook.toml --as bob");
+    world.revise(&rulebook.replace("30", "60"));
 
     let repeated = there.propose("bob", &note).await;
     assert_eq!(repeated, Ok(proposed.clone()));

@@ -1,13 +1,9 @@
 //! Companies without a member take part through the members of others.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::process::Stdio;
-use std::sync::Arc;
 
 use consortium::api::Wait;
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
 use consortium::membership::register::{Act, PartnerAct};
 use consortium_admin::ports;
 use consortium_crypto::SecretKey;
@@ -15,8 +11,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::world::{Caller, World, problem, put, set, text};
-use crate::access::keys::identity;
-use crate::support::{Running, assert_error, code, err};
+use crate::support::{Running, apis, assert_error, code, connect, err};
 
 const FOUNDERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
 const PARTNERS: u8 = 40;
@@ -56,18 +51,9 @@ impl World {
         assert_error(&err(&output), expected);
     }
 
-    fn urls(&self) -> [String; 4] {
-        FOUNDERS.map(|name| {
-            format!(
-                "http://{}",
-                self.place.api_address(&format!("ledger/{name}"))
-            )
-        })
-    }
-
     /// Creates a key for the partner `name` on the `machine`, and returns what the command prints.
     fn apply(&self, machine: &str, name: &str) -> Value {
-        let urls = self.urls().join(",");
+        let urls = self.place.urls().join(",");
         let options = format!("--dir {machine}/partner --genesis ledger/genesis.json --api {urls}");
         self.json(
             machine,
@@ -88,17 +74,11 @@ impl World {
     /// process. They join one after another, because a busy machine cannot answer dozens of new
     /// clients within the short timeout of their first request.
     async fn admit_directly(&self, index: usize) {
-        let text = fs::read_to_string(self.place.path("ledger/genesis.json")).unwrap();
-        let genesis = Genesis::from_json(&text).unwrap();
-        let apis = self.urls().map(|url| Api::new(&url).unwrap());
-        let trust = TrustRoot::of(&genesis).unwrap();
-        let client_of = |key: SecretKey| {
-            let transport = Arc::new(HttpTransport(apis.to_vec()));
-            let options = Options::default();
-            Client::new(transport, trust.clone(), &genesis.parameters, key, options)
-        };
+        let genesis = self.place.genesis();
+        let members = apis(&self.place.urls());
+        let client_of = |key: SecretKey| connect(&genesis, members.clone(), key);
 
-        let sponsor = client_of(identity(&self.place, FOUNDERS[index]));
+        let sponsor = client_of(self.place.identity(FOUNDERS[index]));
         for number in (2..PARTNERS).skip(index).step_by(FOUNDERS.len()) {
             let secret = SecretKey::from_seed([number; 32]);
             let name = format!("h{number:02}");
@@ -141,7 +121,7 @@ fn receipt(sender: &str, carrier: &str, price: u32) -> Value {
 #[tokio::test]
 async fn one_of_forty_partners_signs_a_receipt_at_its_desk_and_reads_only_its_own_price() {
     let world = World::of(&FOUNDERS.join(","));
-    fs::write(world.place.path("rulebook.toml"), RULEBOOK).unwrap();
+    world.place.write("rulebook.toml", RULEBOOK);
     for founder in FOUNDERS {
         world.run(
             founder,
@@ -248,7 +228,7 @@ fn partners_are_neither_monitored_nor_asked(world: &World) {
     assert_eq!(status["members"].as_array().unwrap().len(), FOUNDERS.len());
 
     let revised = RULEBOOK.replace("partners = true", "partners = true\ntitle = 'Pool'");
-    fs::write(world.place.path("rulebook.toml"), revised).unwrap();
+    world.place.write("rulebook.toml", revised);
     world.run("alice", "rulebook propose rulebook.toml --as alice");
     assert!(world.run("bob", "member pending bob").contains("rulebook"));
     assert!(!world.run("h00", "member pending h00").contains("rulebook"));

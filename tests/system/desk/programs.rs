@@ -1,16 +1,15 @@
 //! Programs in other languages, and the rate that many callers reach.
 
 use std::process::Command;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
+use consortium::client::Keystore;
 use futures_util::future::join_all;
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::world::{World, put, text};
+use super::world::{World, put};
+use crate::support::{apis, connect};
 
 const CALLERS: usize = 64;
 const MEASURED: Duration = Duration::from_secs(5);
@@ -45,21 +44,9 @@ async fn rate(name: &str, write: impl AsyncFn(String)) -> f64 {
 #[ignore = "long: it is a benchmark"]
 async fn rate_of_64_callers_beside_that_of_the_rust_client() {
     let world = World::new();
-    let read = |name| std::fs::read_to_string(world.place.path(name)).unwrap();
-    let genesis: Genesis = serde_json::from_str(&read("ledger/genesis.json")).unwrap();
-    let cluster: Value = serde_json::from_str(&read("ledger/cluster.json")).unwrap();
-    let members = cluster["members"].as_array().unwrap().iter();
-    let apis = members.map(|member| Api::new(text(&member["api"])).unwrap());
-
     let keystore = Keystore::at(world.place.path("alice/home"));
     let key = keystore.key("desk").unwrap();
-    let client = Client::new(
-        Arc::new(HttpTransport(apis.collect())),
-        TrustRoot::of(&genesis).unwrap(),
-        &genesis.parameters,
-        key,
-        Options::default(),
-    );
+    let client = connect(&world.place.genesis(), apis(&world.place.urls()), key);
     let entries = client.entries().with_keystore(keystore);
     let value = r#"{"text":"hello"}"#;
     let plain = rate("plain", async |key| {

@@ -44,7 +44,7 @@ async fn save_and_stop(world: &World, desk: &mut Desk<'_>, erp: &mut Caller) {
 
 /// Returns the spaces in which the desk has started with saved rows.
 fn resumed_spaces(world: &World) -> Vec<String> {
-    let log = fs::read_to_string(world.place.path("alice/desk.log")).unwrap();
+    let log = world.place.read("alice/desk.log");
     let lines = log.lines().filter(|line| line.contains("saved rows"));
     let names = lines.map(|line| line.split('"').nth(1).expect(line).to_owned());
     let mut names = Vec::from_iter(names);
@@ -56,9 +56,7 @@ fn edit_rulebook(world: &World, old: &str, new: &str) {
     let path = world.place.path("rulebook.toml");
     let text = fs::read_to_string(&path).unwrap();
     assert!(text.contains(old));
-    fs::write(path, text.replace(old, new)).unwrap();
-    world.run("alice", "rulebook propose rulebook.toml --as alice");
-    world.run("bob", "rulebook approve rulebook.toml --as bob");
+    world.revise(&text.replace(old, new));
 }
 
 #[tokio::test]
@@ -102,7 +100,7 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
     // The second start has the same file, as if it came from a backup.
     for _ in 0..2 {
         desk.kill();
-        fs::write(world.place.path(FILE), &old_file).unwrap();
+        world.place.write(FILE, &old_file);
         restart(&mut desk, &mut erp);
 
         let ended = ["Erased", "Deleted", "Closed"];
@@ -128,7 +126,7 @@ async fn a_restarted_desk_shows_nothing_that_has_ended_meanwhile() {
     let mut damaged = old_file;
     damaged.pop();
     desk.kill();
-    fs::write(world.place.path(FILE), damaged).unwrap();
+    world.place.write(FILE, damaged);
     restart(&mut desk, &mut erp);
     assert_eq!(list(&erp, "notes", &[]).await["known_count"], 1);
     assert_eq!(resumed_spaces(&world), [""; 0]);

@@ -123,7 +123,7 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
     assert!(!proof_for(&desk.program(listed)).await.contains(&secret));
     let narrow = proof_for(&packer).await;
     assert!(!narrow.contains(&secret) && !narrow.contains(&hex::encode("takeover")));
-    std::fs::write(world.place.path("narrow.proof"), narrow).unwrap();
+    world.place.write("narrow.proof", narrow);
     let verify = [
         "verify",
         "--genesis",
@@ -191,7 +191,7 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
 
     // Only an administrator sees what needs the identity key.
     let text = include_str!("rulebook.toml").replace("is not negative", "is at least 0");
-    std::fs::write(world.place.path("next.toml"), text).unwrap();
+    world.place.write("next.toml", text);
     world.run("bob", "rulebook propose next.toml --as bob");
     let administrator = desk.person("Dispatcher --group administrators").await;
     administrator

@@ -132,7 +132,7 @@ fn with_provider<'w>(
     claims: &str,
 ) -> (Running, Desk<'w>) {
     let (mut provider, issuer) = start_provider(mode);
-    fs::write(world.place.path("client.secret"), "the secret\n").unwrap();
+    world.place.write("client.secret", "the secret\n");
     let desk = world.desk(
         "alice",
         &format!(
@@ -537,12 +537,10 @@ async fn sessions_resist_forgery_and_framing_and_end_when_they_should() {
 async fn a_desk_with_tls_has_secure_cookies() {
     let world = World::new();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    fs::write(world.place.path("desk.crt"), made.cert.pem()).unwrap();
-    fs::write(
-        world.place.path("desk.key"),
-        made.signing_key.serialize_pem(),
-    )
-    .unwrap();
+    world.place.write("desk.crt", made.cert.pem());
+    world
+        .place
+        .write("desk.key", made.signing_key.serialize_pem());
 
     let free = consortium_admin::ports::free_pairs(1, &Default::default());
     let port = free.unwrap()[0].1.port();

@@ -70,14 +70,12 @@ impl World {
 
     /// Adopts the first rulebook, which may name Alice's desk.
     pub(super) fn adopt(&self, rulebook: &str) {
-        fs::write(self.place.path("rulebook.toml"), rulebook).unwrap();
         self.run("alice", "desk setup --as alice");
-        self.run("alice", "rulebook propose rulebook.toml --as alice");
-        self.run("bob", "rulebook approve rulebook.toml --as bob");
+        self.revise(rulebook);
     }
 
     pub(super) fn member_urls(&self) -> [String; 2] {
-        ["ledger/alice", "ledger/bob"].map(|dir| format!("http://{}", self.place.api_address(dir)))
+        ["ledger/alice", "ledger/bob"].map(|dir| self.place.url(dir))
     }
 
     /// Runs a command on the machine of `company`, and returns its output.
@@ -131,6 +129,13 @@ impl World {
         };
         desk.restart();
         desk
+    }
+
+    /// Has both companies approve another rulebook.
+    pub(super) fn revise(&self, rulebook: &str) {
+        self.place.write("rulebook.toml", rulebook);
+        self.run("alice", "rulebook propose rulebook.toml --as alice");
+        self.run("bob", "rulebook approve rulebook.toml --as bob");
     }
 
     /// Starts another desk with the key of Alice's.

@@ -2,8 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use boon::{Compiler, SchemaIndex, Schemas};
 use consortium::application::Application;
@@ -19,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::forgetting::lose;
+use crate::support::{exchange, status_and_body};
 
 const ADDRESS: &str = "https://door/openapi.json";
 
@@ -236,7 +235,7 @@ impl Door {
 fn a_member_answers_as_its_document_says() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, two_or_more(), &["--application", "records"]);
-    let mut door = Door::of(doors(&place).swap_remove(0));
+    let mut door = Door::of(place.urls().swap_remove(0));
     operations(&mut door);
     let told = door.operation("sequence", &json!({"put": {"key": "a/b", "value": "1"}}));
     let [client, sequence] = ["client", "sequence_text"].map(|name| told[name].clone());
@@ -604,7 +603,7 @@ fn closed(place: &Place, door: &mut Door) {
     // Without a map, no closed key can be proved absent, so this proof needs no confirmation.
     let absence = door.get("/v1/kv", &[], "?key=absent&certified=true")["proof"].clone();
     let absence: Proof = serde_json::from_value(absence).expect("a proof");
-    fs::write(place.path("absence.proof"), absence.to_json()).expect("written");
+    place.write("absence.proof", absence.to_json());
     let verify = [
         "verify",
         "--genesis",
@@ -691,7 +690,7 @@ fn files(door: &mut Door) {
 fn other_application(door: &mut Door) {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--application", "kv", "--members", "1"]);
-    door.base = doors(&place).swap_remove(0);
+    door.base = place.urls().swap_remove(0);
     for (path, query, _) in PAGES {
         assert_eq!(door.get(path, &[], query)["code"], "invalid");
     }
@@ -718,8 +717,7 @@ fn refused(place: &Place, door: &mut Door) {
     let request = request.header("content-type", "application/json");
     let request = request.header("origin", "http://page").body("{}");
     door.ask("/v1/transactions", "post", request);
-    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("is there");
-    let genesis = Genesis::from_json(&text).expect("a document");
+    let genesis = place.genesis();
     let operation = Operation::Get { key: b"k" }.to_bytes().expect("in bounds");
     let transaction = Transaction {
         sequence: 1,
@@ -749,17 +747,10 @@ fn refused(place: &Place, door: &mut Door) {
 /// The answer to a request of which the head alone comes.
 fn declared(base: &str, request: &str, bytes: u64) -> (u16, String) {
     let address = base.trim_start_matches("http://");
-    let mut stream = TcpStream::connect(address).expect("a member listens");
-    let head = format!(
-        "{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
-         content-type: application/octet-stream\r\ncontent-length: {bytes}\r\n\r\n"
-    );
-    stream.write_all(head.as_bytes()).expect("sent");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).expect("answered");
-    let (head, body) = text.split_once("\r\n\r\n").expect("a head and a body");
-    let status = head.split(' ').nth(1).and_then(|word| word.parse().ok());
-    (status.expect("a status"), body.to_owned())
+    let headers = format!("content-type: application/octet-stream\r\ncontent-length: {bytes}\r\n");
+    let response = exchange(address, request, &headers, &[]);
+    let (status, body) = status_and_body(&response);
+    (status, body.to_owned())
 }
 
 #[test]

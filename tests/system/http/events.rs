@@ -121,7 +121,7 @@ fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
 
 /// The same over HTTP and by the library; `named` is the first event about `a/`.
 fn streams(place: &Place, named: &Value) {
-    let (door, runtime) = (doors(place).pop().expect("a member"), runtime());
+    let (door, runtime) = (place.urls().pop().expect("a member"), runtime());
     let number = |event: &Value| event["sequence"].as_u64().expect("a sequence");
     let (first, last) = (number(named), number(&tail(place, &[])[9]));
     let read = |query: &str, resume: &str| {

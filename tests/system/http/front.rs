@@ -6,13 +6,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::body::{Body, to_bytes};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use reqwest::Client;
+use axum::body::Body;
+use hyper::Response;
+use hyper::http::request::Parts;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -21,12 +17,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
+use crate::credentials::front::{Front, page};
 
 const CA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/http/ca.pem");
 /// Where the member stands on the front's site.
 const PREFIX: &str = "/consortium";
-/// Bytes of a request, at most.
-const BODY_MAX: usize = 1 << 20;
 
 fn tls() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_slice(include_bytes!("front.pem"));
@@ -40,68 +35,28 @@ fn tls() -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config.expect("a key and its certificate")))
 }
 
-/// A web server that has `member` below [`PREFIX`], over TLS; gives its address.
-async fn front(member: String) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("it is bound");
-    let (tls, client) = (tls(), consortium_testing::http());
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let (tls, client, member) = (tls.clone(), client.clone(), member.clone());
-            tokio::spawn(async move {
-                // Who does not trust the certificate ends here.
-                let Ok(stream) = tls.accept(stream).await else {
-                    return;
-                };
-                let pass = service_fn(|request| pass_on(&client, &member, request));
-                let served = http1::Builder::new().serve_connection(TokioIo::new(stream), pass);
-                served.await.ok(); // a client may go at any time
-            });
-        }
-    });
-    address
-}
+/// The rule of a web server that has the member below [`PREFIX`].
+fn route(head: &mut Parts) -> Option<Response<Body>> {
+    let target = head.uri.to_string();
 
-async fn pass_on(
-    client: &Client,
-    member: &str,
-    request: Request<Incoming>,
-) -> Result<Response<Body>, hyper::http::Error> {
-    let (head, body) = request.into_parts();
-    let target = head
-        .uri
-        .path_and_query()
-        .map_or("", |target| target.as_str());
     // This is the same server under another host name.
     let host = head.headers["host"].to_str().expect("text");
     let other_host = format!("https://{}", host.replace("localhost", "127.0.0.1"));
     for (from, to) in [("/moved", PREFIX), ("/away", &other_host)] {
         if let Some(path) = target.strip_prefix(from) {
-            let moved = Response::builder().status(StatusCode::PERMANENT_REDIRECT);
-            let moved = moved.header("location", format!("{to}{path}"));
-            return moved.body(Body::empty());
+            return page(308, ("location", &format!("{to}{path}")));
         }
     }
+
     let guarded = target.strip_prefix("/guarded");
     if guarded.is_some() && !head.headers.contains_key("authorization") {
-        let denied = Response::builder().status(StatusCode::UNAUTHORIZED);
-        return denied.body(Body::from("<h1>who are you?</h1>"));
+        return page(401, ("server", "proxy"));
     }
     let Some(path) = guarded.or(target.strip_prefix(PREFIX)) else {
-        let nothing = Response::builder().status(StatusCode::NOT_FOUND);
-        return nothing.body(Body::from("<h1>nothing here</h1>"));
+        return page(404, ("server", "proxy"));
     };
-    let body = to_bytes(Body::new(body), BODY_MAX)
-        .await
-        .expect("a small body");
-    let passed = client.request(head.method, format!("{member}{path}"));
-    let passed = passed.headers(head.headers).body(body).send().await;
-    let Ok(answer) = passed else {
-        let gone = Response::builder().status(StatusCode::BAD_GATEWAY);
-        return gone.body(Body::from("<h1>bad gateway</h1>"));
-    };
-    let response = Response::builder().status(answer.status());
-    response.body(Body::from_stream(answer.bytes_stream()))
+    head.uri = path.parse().expect("a path");
+    None
 }
 
 /// A proxy that tunnels to ports of this machine, whatever the host is called.
@@ -131,7 +86,7 @@ async fn tunnel() -> SocketAddr {
     address
 }
 
-fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
+fn redirections_are_followed_on_one_host(place: &Place, port: &str) {
     let site = format!("https://localhost:{port}");
     let moved = ["--ca", CA, "--api", &format!("{site}/moved")];
     place.done(&[&moved[..], &["submit", "put", "a//b", "led on"]].concat());
@@ -147,7 +102,7 @@ fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
     assert!(err(&refused).contains(&told), "{}", err(&refused));
 }
 
-fn a_proxy_that_wants_a_password_gets_that_advice(place: &Place, port: u16) {
+fn a_proxy_that_wants_a_password_gets_that_advice(place: &Place, port: &str) {
     let bare = format!("https://localhost:{port}/guarded");
     let with_password = bare.replace("//", "//name:secret@");
     for line in ["get a//b", "status", "faults", "tail", "submit put c d"] {
@@ -176,9 +131,11 @@ fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     let mut dev = place.program(&["dev", "--dir", "ledger"]);
     dev.env("CONSORTIUM_API_HOSTS", "ledger.example");
     let _dev = Dev::run(dev);
-    let doors = doors(&place);
+    let doors = place.urls();
     let runtime = runtime();
-    let port = runtime.block_on(front(doors[0].clone())).port();
+    let front = runtime.block_on(Front::start(&doors[0], Some(tls())));
+    front.set(route);
+    let (_, port) = front.url.rsplit_once(':').expect("a port");
     let url = format!("https://localhost:{port}{PREFIX}/");
     place.done(&[
         "submit", "--api", &url, "--ca", CA, "put", "a//b", "over TLS",

@@ -4,7 +4,6 @@
 
 pub(crate) mod private_fields;
 
-use std::fs;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
@@ -56,7 +55,7 @@ impl Ledger {
     }
 
     pub(crate) fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
-        fs::write(self.place.path(name), bytes).expect("a writable directory");
+        self.place.write(name, bytes);
     }
 
     /// Returns the numbers of created, replaced, unchanged and kept rows.

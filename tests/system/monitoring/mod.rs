@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::prometheus::{Prometheus, read_shipped, shipped};
 use crate::browser::has_browser;
 use crate::node::{has, run};
-use crate::support::{Frozen, Place, code, err};
+use crate::support::{Frozen, Place, code, curl, err};
 
 const ALICE: &str = "ledger/alice";
 
@@ -72,7 +72,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     let (place, started) = (found_ledger(), unix_seconds());
     assert_eq!(ask(&place, "certificate create --host 127.0.0.1").0, 0);
     let (_, token) = ask(&place, "token add prometheus --may monitor --for 1year");
-    fs::write(place.path("prometheus.token"), &token).expect("writable");
+    place.write("prometheus.token", &token);
     fs::copy(place.path("ledger/alice/api.crt"), place.path("api.crt")).expect("a certificate");
     let settings = place.json(&["config", "print", "--dir", ALICE]);
     let address = settings["listen_api"].as_str().expect("an address");
@@ -258,8 +258,6 @@ fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
     let place = Place::new();
     place.found(&["--names", "alice,bob,carol,dave", "--format", "6"]);
     let _members = ["alice", "bob", "carol"].map(|name| place.start(&format!("ledger/{name}")));
-    let settings = place.json(&["config", "print", "--dir", ALICE]);
-    let address = settings["listen_api"].as_str().expect("an address");
     let until_counts = |ballots: u8, upgrades: u8, supported: u8| {
         let lines = [
             format!("consortium_ballots_waiting {ballots}"),
@@ -267,10 +265,7 @@ fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
             format!("consortium_decisions_supported {supported}"),
         ];
         place.until(&lines.join(", "), || {
-            let mut curl = Command::new("curl");
-            curl.args(["--silent", "--noproxy", "*"]);
-            let output = curl.arg(format!("http://{address}/metrics")).output();
-            let text = String::from_utf8(output.expect("curl runs").stdout).expect("text");
+            let text = curl(&format!("{}/metrics", place.url(ALICE)));
             let has = |line: &String| text.lines().any(|it| it == line);
             lines.iter().all(has).then_some(())
         });

@@ -1,25 +1,18 @@
 //! A problem appears wherever problems are shown.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::Value;
 
 use super::{ALICE, ask, until_check, until_health};
 use crate::browser::has_browser;
 use crate::node::run;
-use crate::support::Place;
+use crate::support::{Place, curl};
 
 const FULL: &str = "the disk of this member's data is nearly full";
 
-fn get(url: &str) -> String {
-    let mut curl = Command::new("curl");
-    let output = curl.args(["--silent", "--noproxy", "*", url]).output();
-    String::from_utf8(output.expect("curl runs").stdout).expect("text")
-}
-
 fn get_json(url: &str) -> Value {
-    serde_json::from_str(&get(url)).expect("JSON")
+    serde_json::from_str(&curl(url)).expect("JSON")
 }
 
 /// Returns the problem of the given kind in a response that has `findings`.
@@ -38,7 +31,7 @@ fn a_nearly_full_disk_appears_wherever_problems_are_shown() {
     fs::write(path, settings).expect("writable");
 
     let member = place.start(ALICE);
-    let url = format!("http://{}", place.api_address(ALICE));
+    let url = place.url(ALICE);
     until_health(&place, "the member is ready", |it| it["ready"] == true);
 
     for route in ["v1/health", "readyz?verbose"] {
@@ -50,7 +43,7 @@ fn a_nearly_full_disk_appears_wherever_problems_are_shown() {
     let status = get_json(&format!("{url}/v1/status"));
     assert!(status["warnings"].to_string().contains(FULL), "{status}");
 
-    let metrics = get(&format!("{url}/metrics"));
+    let metrics = curl(&format!("{url}/metrics"));
     for line in [
         "consortium_problems{kind=\"disk\",level=\"warning\"} 1",
         "consortium_problems{kind=\"halted\",level=\"critical\"} 0",

@@ -31,9 +31,9 @@ impl Prometheus {
     pub(super) fn start(place: &Place, target: &str) -> Self {
         let config = read_shipped("prometheus.yml").replace("15s", "500ms");
         let config = config.replace("ledger.alice.example:7200", target);
-        fs::write(place.path("prometheus.yml"), config).expect("writable");
+        place.write("prometheus.yml", config);
         let rules = read_shipped("alerts.yml").replace("for: 1m\n", "for: 500ms\n");
-        fs::write(place.path("alerts.yml"), rules).expect("writable");
+        place.write("alerts.yml", rules);
         let log = place.path("prometheus.log");
         let started = Command::new("prometheus")
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"])

@@ -383,7 +383,7 @@ fn a_company_that_has_lost_its_identity_key_gets_its_fields_back_from_a_partner(
     let new = place.json(&["key", "generate", "--dir", "new", "--name", "bob"]);
     shell.write("new.json", &new.to_string());
     shell.run("member replace bob new.json", 0);
-    let api = format!("http://{}", place.api_address("ledger/alice"));
+    let api = place.url("ledger/alice");
     let join = format!("member join --dir new --genesis ledger/genesis.json --api {api}");
     shell.run(&join, 0);
     let _running = place.start("new");

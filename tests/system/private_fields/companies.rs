@@ -1,19 +1,14 @@
 //! Three companies that share invoices, for the tests of the Rust client.
 
-use std::fs;
-use std::sync::Arc;
-
-use consortium::blocks::Genesis;
 use consortium::client::confidential::Keyring;
 use consortium::client::entries::{Entries, Entry, Error, Hidden};
-use consortium::client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
+use consortium::client::{Client, Keystore};
 use consortium::crypto::SecretKey;
-use consortium_datadir::keys;
 use consortium_testing::LIMIT;
 use serde_json::{Value, json};
 
 use crate::forgetting::holding;
-use crate::support::{Dev, Place};
+use crate::support::{Dev, Place, apis, connect};
 
 const NAMES: [&str; 3] = ["alice", "bob", "carol"];
 
@@ -75,7 +70,7 @@ impl Companies {
 
     /// Puts the rulebook into effect after changing its text.
     pub(super) fn adopt(&self, edit: impl Fn(&str) -> String) {
-        fs::write(self.place.path("rulebook.toml"), edit(RULEBOOK)).expect("a file");
+        self.place.write("rulebook.toml", edit(RULEBOOK));
         for name in NAMES {
             self.run(&format!("rulebook propose rulebook.toml --as {name}"));
         }
@@ -87,8 +82,7 @@ impl Companies {
     }
 
     pub(super) fn identity(&self, name: &str) -> Company {
-        let key = keys::identity(&self.place.path(&format!("ledger/{name}")));
-        self.connect(name, key.expect("an identity key"))
+        self.connect(name, self.place.identity(name))
     }
 
     /// Connects with the key of a client that `client add` has made.
@@ -97,17 +91,10 @@ impl Companies {
         self.connect(name, key.expect("a client's key"))
     }
 
-    fn apis(&self) -> [Api; 3] {
-        NAMES.map(|name| {
-            let address = self.place.api_address(&format!("ledger/{name}"));
-            Api::new(&format!("http://{address}")).expect("a URL")
-        })
-    }
-
     /// Returns the number of requests that the members have answered so far.
     pub(super) async fn requests(&self) -> usize {
         let mut count = 0;
-        for api in self.apis() {
+        for api in apis(&self.place.urls()) {
             let text = api.metrics(LIMIT).await.expect("metrics");
             for line in text.lines() {
                 if line.starts_with("consortium_api_requests_total") {
@@ -120,17 +107,7 @@ impl Companies {
     }
 
     fn connect(&self, name: &str, key: SecretKey) -> Company {
-        let text = fs::read_to_string(self.place.path("ledger/genesis.json")).expect("a ledger");
-        let genesis = Genesis::from_json(&text).expect("a genesis file");
-        let transport = Arc::new(HttpTransport(self.apis().into()));
-        let trust = TrustRoot::of(&genesis).expect("a valid genesis file");
-        let client = Client::new(
-            transport,
-            trust,
-            &genesis.parameters,
-            key,
-            Options::default(),
-        );
+        let client = connect(&self.place.genesis(), apis(&self.place.urls()), key);
         let keystore = Keystore::at(self.place.path(&format!("home-{name}")));
         Company {
             entries: client.entries().with_keystore(keystore.clone()),

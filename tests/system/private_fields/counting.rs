@@ -1,7 +1,5 @@
 //! Adds totals and a computed field to a space that has records.
 
-use std::fs;
-
 use consortium::api::Wait;
 use consortium::application::records::{OpenRulebook, Operation, Query, RulebookAnswer};
 use serde_json::json;
@@ -45,7 +43,7 @@ async fn an_idle_ledger_warns_of_an_incomplete_total_until_an_approver_finishes_
     for kind in kinds {
         text += &format!("of_{kind} = {{ count = 'bills', where.kind = '{kind}' }}\n");
     }
-    fs::write(ledger.place.path("rulebook.toml"), text).expect("a file");
+    ledger.place.write("rulebook.toml", text);
     ledger.run("rulebook propose rulebook.toml --as alice");
     ledger.run("rulebook approve rulebook.toml --as bob");
 
@@ -60,7 +58,7 @@ async fn an_idle_ledger_warns_of_an_incomplete_total_until_an_approver_finishes_
     let submitted = carol.submit(approval.expect("in bounds").into(), Wait::Durable);
     submitted.await.expect("a result");
 
-    let api = format!("http://{}", ledger.place.api_address("ledger/alice"));
+    let api = ledger.place.url("ledger/alice");
     let warns = || {
         fetch(&api, "/v1/health")
             .to_string()

@@ -1,7 +1,5 @@
 //! Counts the requests of a follower of private records, and compares its entries with a read.
 
-use std::fs;
-
 use consortium::client::entries::{Change, Entry, Follower};
 use serde_json::{Value, json};
 
@@ -49,7 +47,7 @@ async fn a_follower_makes_no_request_for_each_new_part_or_block() {
         rows += &format!("{id},alice,bob,due,7\n");
         keys.push(format!("invoices/{id}"));
     }
-    fs::write(ledger.place.path("rows.csv"), rows).expect("a file");
+    ledger.place.write("rows.csv", rows);
     ledger.run("import rows.csv --prefix invoices/ --key-column id --as alice");
     let (records, requests) = follow(&ledger, follower, RECORDS).await;
     assert!(records.iter().all(|record| record["total"] == 7));
@@ -57,7 +55,7 @@ async fn a_follower_makes_no_request_for_each_new_part_or_block() {
 
     // These transactions do not carry the parts, so the follower lists them. Such a write could
     // hide a breach, so a quorum of two is also asked for each record's number and its history.
-    fs::write(ledger.place.path("keys"), keys.join("\n")).expect("a file");
+    ledger.place.write("keys", keys.join("\n"));
     ledger.run("submit set --keys-file keys status=paid --as alice");
     let (records, requests) = follow(&ledger, follower, RECORDS).await;
     let paid = invoice(json!({"status": "paid", "total": 7}));

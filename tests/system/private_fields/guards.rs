@@ -341,7 +341,7 @@ async fn a_rule_that_has_lost_a_value_does_not_pass() {
 #[ignore = "long: a variation of cancelling a closing"]
 async fn cancelling_a_closing_also_cancels_that_of_its_documents() {
     let ledger = Companies::start();
-    std::fs::write(ledger.place.path("scan"), "An invoice").expect("a file");
+    ledger.place.write("scan", "An invoice");
     let record = invoice(json!({"total": 9}));
     let put = format!("submit put invoices/1/1 {record} --attach scan=scan --as alice");
     ledger.run(&put);

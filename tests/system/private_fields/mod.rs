@@ -15,5 +15,5 @@ mod page_rules;
 mod plans;
 mod proofs;
 mod records;
-mod shell;
+pub(crate) mod shell;
 mod sums;

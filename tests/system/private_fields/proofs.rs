@@ -2,14 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::sync::Arc;
 
 use consortium::api::Wait;
 use consortium::application::records::{Operation, PartReference, Transaction};
 use consortium::blocks::Genesis;
+use consortium::client::TrustRoot;
 use consortium::client::confidential::{Keyring, RecordFile};
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
-use consortium_datadir::keys;
 use serde_json::{Value, json};
 
 use super::shell::{RULEBOOK, Shell, assert_contains, assert_lacks, invoice};
@@ -116,10 +114,6 @@ fn an_outsider_proves_only_the_public_record(shell: &Shell) {
     shell.says("verify --proof public", 0, &["seller"]);
 }
 
-fn genesis(shell: &Shell) -> Genesis {
-    Genesis::from_json(&shell.read("ledger/genesis.json")).expect("a genesis file")
-}
-
 /// Writes a record with this `part` of a `group` as alice, without the checks of an honest client.
 fn write_unchecked(shell: &Shell, key: &str, group: &str, id: u8, part: &str) {
     let reference = format!("alice/alice,bob/{id:032x}");
@@ -137,25 +131,10 @@ fn write_unchecked(shell: &Shell, key: &str, group: &str, id: u8, part: &str) {
         .to_bytes()
         .expect("a valid transaction");
 
-    let genesis = genesis(shell);
-    let api = Api::new(&format!(
-        "http://{}",
-        shell.place.api_address("ledger/alice")
-    ));
-    let members = Arc::new(HttpTransport(vec![api.expect("a URL")]));
-    let trust = TrustRoot::of(&genesis).expect("a genesis file");
-    let secret = keys::identity(&shell.place.path("ledger/alice")).expect("a key");
-
     let submitted = tokio::runtime::Runtime::new()
         .expect("a runtime")
         .block_on(async {
-            let client = Client::new(
-                members,
-                trust,
-                &genesis.parameters,
-                secret,
-                Options::default(),
-            );
+            let client = shell.place.client_of("alice");
             let keyring = Keyring::new(&client, None);
             keyring.submit(operation.into(), None, Wait::Durable).await
         });
@@ -224,7 +203,7 @@ fn with_items(file: &str, name: &str, new: &[String]) -> String {
 }
 
 fn an_altered_file_proves_less_or_nothing(shell: &Shell) {
-    let trust = TrustRoot::of(&genesis(shell)).expect("a genesis file");
+    let trust = TrustRoot::of(&shell.place.genesis()).expect("a genesis file");
     let verify = |file: String| {
         RecordFile::from_json(&file)
             .expect("the layout")
@@ -425,7 +404,7 @@ fn an_auditor_checks_the_rules_that_read_other_records_and_totals() {
     assert_eq!(result("all", "all within the order"), "met");
 
     // Whatever is left out, the file is invalid or leaves a rule open.
-    let trust = TrustRoot::of(&genesis(&shell)).expect("a genesis file");
+    let trust = TrustRoot::of(&shell.place.genesis()).expect("a genesis file");
     let file = shell.read("all");
     for list in ["parts", "states"] {
         for index in 0..items(&file, list).len() {

@@ -1,12 +1,8 @@
 //! A `dev` ledger with invoices, for the tests of the command line.
 
-use std::fs;
-use std::io::Write;
-use std::process::Stdio;
-
 use serde_json::Value;
 
-use crate::support::{Dev, Place, assert_error, code, err};
+use crate::support::{Dev, Place, assert_error, code, err, with_input};
 
 /// The seller and the buyer can read an invoice's total. Carol, the bank, marks it paid.
 pub(super) const RULEBOOK: &str = r#"
@@ -42,7 +38,7 @@ pub(super) fn invoice(fields: &str) -> String {
 }
 
 #[track_caller]
-pub(super) fn assert_contains(text: &str, parts: &[&str]) {
+pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "'{part}' is not in:\n{text}");
     }
@@ -77,11 +73,11 @@ impl Shell {
     }
 
     pub(super) fn write(&self, name: &str, text: &str) {
-        fs::write(self.place.path(name), text).expect("a file is written");
+        self.place.write(name, text);
     }
 
     pub(super) fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.place.path(name)).expect(name)
+        self.place.read(name)
     }
 
     pub(super) fn adopt(&self, text: &str) {
@@ -118,13 +114,7 @@ impl Shell {
 
         let mut command = self.place.program(&words);
         command.env("CONSORTIUM_HOME", self.place.path(home));
-        let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = piped.stderr(Stdio::piped()).spawn().expect("it starts");
-        let mut stdin = child.stdin.take().expect("a pipe");
-        stdin.write_all(input.as_bytes()).expect("it reads");
-        drop(stdin);
-
-        let output = child.wait_with_output().expect("it ends");
+        let output = with_input(&mut command, input);
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         assert_eq!(code(&output), exit, "{line}: {printed}{}", err(&output));
         (printed, err(&output))

@@ -7,14 +7,10 @@
 
 use std::process::Output;
 
-use crate::support::{Dev, Frozen, Place, assert_error, code, err};
+use crate::support::{Dev, Frozen, Place, assert_error, code, err, out};
 use serde_json::Value;
 
 mod trust;
-
-fn out(output: &Output) -> &str {
-    str::from_utf8(&output.stdout).expect("text")
-}
 
 #[test]
 fn a_frozen_member_changes_nothing_for_a_reader() {

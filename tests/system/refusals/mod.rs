@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::support::{Place, assert_error, code, err, with_changed};
 use bytes::Bytes;
-use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
+use consortium::blocks::{SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::{Digest, SecretKey, Signature};
 use serde_json::Value;
@@ -137,7 +137,7 @@ const STORE_2: &str = "consortium store 2\n00000000000000000000000000000000\ncb6
 #[test]
 fn a_port_in_use_is_named() {
     let (place, _) = rested("redb");
-    let settings = fs::read_to_string(place.path("one/member-0/member.toml")).expect("is there");
+    let settings = place.read("one/member-0/member.toml");
     for key in ["listen_api", "listen_p2p"] {
         let line = settings.lines().find(|line| line.starts_with(key));
         let address = line.and_then(|line| line.split('"').nth(1));
@@ -177,8 +177,7 @@ fn a_transaction_that_is_wrong_is_refused_and_says_why() {
     let place = Place::new();
     place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
     let _member = place.start(MEMBER);
-    let document = fs::read_to_string(place.path("one/genesis.json")).expect("is there");
-    let chain = Genesis::from_json(&document).expect("a document").chain();
+    let chain = place.genesis_in("one").chain();
 
     let group = |chain: &Digest, operation: &[u8]| {
         let transaction = Transaction {
@@ -231,7 +230,7 @@ fn who_answers_at_a_members_address_and_serves_another_ledger_is_not_that_member
     };
     let ((here, _), (there, settings)) = (line(MEMBER), line("other/member-0"));
     let settings = settings.replace(&there, &here);
-    fs::write(place.path("other/member-0/member.toml"), settings).expect("written");
+    place.write("other/member-0/member.toml", settings);
     let asked = place.run(&["status", "--dir", "other/member-0", "-o", "json"]);
     assert_eq!(code(&asked), 1);
     let told: Value = serde_json::from_slice(&asked.stdout).expect("a document");

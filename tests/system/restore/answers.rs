@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use consortium::blocks::Genesis;
 use serde_json::{Value, json};
 
 use super::business::Shell;
@@ -49,11 +48,6 @@ fn values_in(shell: &Shell, folder: &str) -> Vec<PathBuf> {
     let files = files_in(&shell.0.path(folder)).into_iter();
     let values = files.filter(|(_, bytes)| !bytes.is_empty());
     values.map(|(path, _)| path).collect()
-}
-
-fn genesis_in(shell: &Shell, dir: &str) -> Genesis {
-    let text = fs::read_to_string(shell.0.path(dir).join("genesis.json"));
-    Genesis::from_json(&text.expect("a file")).expect("a genesis file")
 }
 
 /// Returns the kind and the subject of each loss of a restore from the archive to `dir`.
@@ -117,7 +111,10 @@ fn do_business(shell: &Shell) -> (String, Vec<String>) {
     let open = propose(&format!("{CLAIMS}17 fracture"));
     let rejected = propose(&format!("{CLAIMS}18 sprain"));
 
-    let proposed = format!("backup/{}.v2/proposed", genesis_in(shell, "ledger").chain());
+    let proposed = format!(
+        "backup/{}.v2/proposed",
+        shell.0.genesis_in("ledger").chain()
+    );
     // A member moves an upload to the proposed values shortly after its transaction.
     shell.0.until("both proposed values are archived", || {
         alice("archive backup");
@@ -187,8 +184,8 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
     let check = |dir: &str| {
         assert_eq!(answers(shell, &reads, dir), before, "{dir}");
         assert_eq!(
-            genesis_in(shell, dir).version,
-            genesis_in(shell, "ledger").version
+            shell.0.genesis_in(dir).version,
+            shell.0.genesis_in("ledger").version
         );
 
         // The invoice was paid at a greater height, but on an earlier ledger.
@@ -196,7 +193,7 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
             shell.done(&format!("get invoices/17 --at 1 --dir {dir}")),
             "paid"
         );
-        shell.says(
+        shell.0.says(
             &format!("history invoices/17 --dir {dir}"),
             0,
             "were inherited",
@@ -204,7 +201,7 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
     };
 
     // The first successor is a rehearsal beside the running ledger, and uses the same archive.
-    let chain = genesis_in(shell, "ledger").chain();
+    let chain = shell.0.genesis_in("ledger").chain();
     let real_objects = || {
         let folders = [format!("backup/{chain}"), format!("backup/{chain}.v2")];
         folders.map(|folder| files_in(&shell.0.path(&folder)))
@@ -229,7 +226,7 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
 
     // The second is restored from a directory, and the agreement must not expire because of that.
     shell.keep_identity("alice", "second");
-    shell.save(
+    shell.0.write(
         "second.json",
         &shell.done("key generate --dir second --name alice"),
     );
@@ -259,7 +256,7 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     alice("archive backup");
     shell.keep_identity("alice", "older");
     assert_eq!(losses(shell, "older"), json!([]));
-    assert_eq!(genesis_in(shell, "older").version, 6);
+    assert_eq!(shell.0.genesis_in("older").version, 6);
 
     // Without a rulebook, forgettable values need format 7.
     alice("upgrade consent --format 7");
@@ -268,25 +265,27 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
 
     shell.keep_identity("alice", "whole");
     assert_eq!(losses(shell, "whole"), json!([]));
-    assert_eq!(genesis_in(shell, "whole").version, 7);
+    assert_eq!(shell.0.genesis_in("whole").version, 7);
 
     // A successor must not be dated before its predecessor's last block.
-    let mut early = genesis_in(shell, "whole");
-    early.founded_us = genesis_in(shell, "ledger").founded_us;
-    shell.save("early.json", &early.to_json());
+    let mut early = shell.0.genesis_in("whole");
+    early.founded_us = shell.0.genesis_in("ledger").founded_us;
+    shell.0.write("early.json", &early.to_json());
     let old = "--predecessor ledger/genesis.json --predecessor-archive backup";
-    shell.says(
+    shell.0.says(
         &format!("verify --genesis early.json {old}"),
         4,
         "verification_failed: is dated earlier",
     );
 
-    shell.save("rules.toml", r#""not too early" = 'height > 3'"#);
+    shell
+        .0
+        .write("rules.toml", r#""not too early" = 'height > 3'"#);
     alice("space create bids/ --writers alice --rules rules.toml --as alice");
     shell.done("space close sales/2025/ --archive backup --as alice --dir ledger");
     alice("archive backup");
 
-    let chain = genesis_in(shell, "ledger").chain();
+    let chain = shell.0.genesis_in("ledger").chain();
     let proposed = values_in(shell, &format!("backup/{chain}.v2/proposed"));
     fs::remove_file(&proposed[0]).expect("removed");
     let mut values = values_in(shell, &format!("backup/{chain}/forgettable")).into_iter();
@@ -298,7 +297,9 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
         .expect("inside");
 
     shell.keep_identity("alice", "partial");
-    shell.says(&format!("{FROM_ARCHIVE} --dir partial"), 1, "incomplete");
+    shell
+        .0
+        .says(&format!("{FROM_ARCHIVE} --dir partial"), 1, "incomplete");
     assert!(!shell.0.path("partial/genesis.json").exists());
     let want = json!([
         ["agreement", agreement],

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, assert_messages, code, err, with_changed};
+use crate::support::{Dev, Place, with_changed};
 
 const DEALS: &str = "_private/alice/deals/";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
@@ -20,19 +20,6 @@ impl Shell {
 
     pub(super) fn json(&self, line: &str) -> Value {
         self.0.json(&Vec::from_iter(line.split(' ')))
-    }
-
-    /// Checks the exit status of a command, and that its messages contain `text`.
-    pub(super) fn says(&self, line: &str, exit: i32, text: &str) -> String {
-        let output = self.0.run(&Vec::from_iter(line.split(' ')));
-        let said = err(&output);
-        assert_eq!(code(&output), exit, "{line}: {said}");
-        assert_messages(&said, exit, text);
-        said
-    }
-
-    pub(super) fn save(&self, name: &str, text: &str) {
-        fs::write(self.0.path(name), text).expect("written");
     }
 
     /// Returns the first entry of `dir` whose path contains `part`.
@@ -61,7 +48,7 @@ fn saved_identities_and_an_archive_bring_everything_back() {
     for name in ["alice", "bob"] {
         shell.keep_identity(name, name);
         let public = shell.done(&format!("key generate --dir {name} --name {name}"));
-        shell.save(&format!("{name}.json"), &public);
+        shell.0.write(&format!("{name}.json"), &public);
     }
     let founders = "--founder alice.json bob.json --out alice/genesis.json";
     let restored = shell.json(&format!("restore {OFFLINE} {founders}"));
@@ -79,7 +66,9 @@ fn saved_identities_and_an_archive_bring_everything_back() {
 /// Fills and archives a ledger, and returns the id of an open agreement.
 fn do_business(shell: &Shell) -> String {
     let dev = Dev::start(&shell.0, &["--names", "alice,bob"]);
-    shell.save("rules.toml", r#""bob agrees" = 'signed("bob")'"#);
+    shell
+        .0
+        .write("rules.toml", r#""bob agrees" = 'signed("bob")'"#);
     let alice = |line: &str| shell.done(&format!("{line} --dir ledger/alice"));
     for line in [
         "list", // The member signs a transaction to get its first block.
@@ -112,9 +101,13 @@ fn damage_the_archive(shell: &Shell) {
     let restore = |dir| format!("restore {OFFLINE} --dir {dir}");
     let stray = shell.find("backup", "").join("notes.txt");
     fs::write(&stray, "not ours").expect("written");
-    shell.says(&restore("despite"), 0, "ignoring the unexpected object");
+    shell
+        .0
+        .says(&restore("despite"), 0, "ignoring the unexpected object");
     fs::remove_file(stray).expect("removed");
-    shell.says(&restore("quick"), 0, "starts from the checkpoint");
+    shell
+        .0
+        .says(&restore("quick"), 0, "starts from the checkpoint");
     assert_eq!(shell.json(&format!("verify {OFFLINE}"))["gaps"], json!([]));
     let chain = shell.find("backup", ".v2");
     let segment = shell.find(shell.find(chain.join("segments"), ""), "");
@@ -125,13 +118,15 @@ fn damage_the_archive(shell: &Shell) {
             &path,
             |bytes| bytes[0] ^= 1,
             || {
-                shell.says(
+                shell.0.says(
                     &format!("verify {OFFLINE}"),
                     4,
                     &format!("verification_failed: {name}"),
                 );
-                shell.says(&format!("get notes/today {OFFLINE}"), 0, &name);
-                shell.says(&restore(dir), 0, &name);
+                shell
+                    .0
+                    .says(&format!("get notes/today {OFFLINE}"), 0, &name);
+                shell.0.says(&restore(dir), 0, &name);
             },
         );
         let state = |dir| fs::read(shell.0.path(dir).join("genesis.state")).expect("written");
@@ -185,10 +180,12 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
     alice("client revoke other");
 
     let consent = alice("client consent alice/shop");
-    shell.save("shop.consent", &consent);
+    shell.0.write("shop.consent", &consent);
     fs::remove_file(shell.0.path("home/shop.key")).expect("it is on another machine");
-    shell.says("client restore --dir alice", 1, "key_not_found: alice/shop");
-    shell.says(
+    shell
+        .0
+        .says("client restore --dir alice", 1, "key_not_found: alice/shop");
+    shell.0.says(
         "client restore rules.toml --dir alice",
         1,
         "no_consent: not the name request",
@@ -202,17 +199,17 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
 
     alice(&format!("submit put {DEALS}18 7 --key billing"));
     assert_eq!(alice(&format!("get {DEALS}18 --as alice")), "7");
-    shell.says(
+    shell.0.says(
         "submit put contracts/2 alone --as alice --dir alice",
         1,
         "rule: bob agrees",
     );
     shell.done(&format!("agreement accept {agreement} --as bob --dir bob"));
     assert_eq!(shell.done("get contracts/1 --dir bob"), "chairs");
-    shell.says("get people/1 --dir alice", 1, "forgotten");
+    shell.0.says("get people/1 --dir alice", 1, "forgotten");
     assert_eq!(alice("get people/2"), "Grace");
     alice("forget people/2 --as alice");
-    shell.says("get people/2 --dir alice", 1, "forgotten");
+    shell.0.says("get people/2 --dir alice", 1, "forgotten");
 
     alice("client revoke billing");
     assert_eq!(
@@ -229,7 +226,7 @@ fn damage_a_database(shell: &Shell) {
     fs::remove_file(tables.join("SEAL")).expect("removed");
     let pages = fs::read(tables.join("pages")).expect("a page file");
     fs::write(tables.join("pages"), vec![7; pages.len()]).expect("written");
-    let said = shell.says(
+    let said = shell.0.says(
         verify,
         4,
         "verification_failed: does not match its checksum",

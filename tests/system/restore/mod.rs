@@ -78,7 +78,7 @@ fn founders(ledger: &Ledger) -> Vec<String> {
     let made = (0..4).map(|number| {
         let dir = format!("new-{number}");
         let file = ledger.place.done(&["key", "generate", "--dir", &dir]);
-        fs::write(ledger.place.path(&format!("{dir}.json")), file).expect("written");
+        ledger.place.write(&format!("{dir}.json"), file);
         ledger.place.open_api(&dir);
         format!("{dir}.json")
     });
@@ -98,7 +98,7 @@ fn misuse(ledger: &Ledger, files: &[&str]) {
     let old = ledger
         .place
         .done(&["key", "show", "--dir", "ledger/member-0"]);
-    fs::write(ledger.place.path("old.json"), old).expect("written");
+    ledger.place.write("old.json", old);
     let again = [&from[..], &["--founder", "old.json"]].concat();
     ledger.place.fails(&again, 1, "key_used");
     let flip = |bytes: &mut Vec<u8>| {

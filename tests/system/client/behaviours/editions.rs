@@ -1,7 +1,5 @@
 //! The declarations and erasures of a rulebook (`docs/reference/records.md`).
 
-use std::fs;
-
 use consortium::application::records::unstable::erasure_count_key;
 use consortium::blocks::proof::Proof;
 use serde_json::{Value, json};
@@ -47,8 +45,9 @@ fn all_clients_behave_alike() {
     let proposed = Topic::new(&["--names", "alice,bob"])
         .quick_with(&[])
         .prepare(|scene| {
-            fs::write(scene.place.path("first.toml"), [RULEBOOK, RETIRED].concat())
-                .expect("written");
+            scene
+                .place
+                .write("first.toml", [RULEBOOK, RETIRED].concat());
             scene.run("rulebook propose first.toml --as alice");
         });
     let proposed = proposed.then(rows![a_proposed_space_takes_no_value]);
@@ -59,7 +58,7 @@ fn all_clients_behave_alike() {
     let first = first.then(rows![one_note_is_written_and_one_is_rejected]);
 
     let adopted = first.prepare(|scene| {
-        fs::write(scene.place.path("second.toml"), RULEBOOK).expect("written");
+        scene.place.write("second.toml", RULEBOOK);
         scene.run("rulebook propose second.toml --as alice");
         scene.run("rulebook approve second.toml --as bob");
     });

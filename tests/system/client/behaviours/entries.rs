@@ -1,12 +1,10 @@
 //! One set of calls for entries in every kind of space (`docs/use/entries.md`).
 
-use std::fs;
-use std::sync::{Arc, Mutex};
-
 use serde_json::{Value, json};
 
+use super::private_fields::{assert_lacks, traffic};
 use crate::client::calls::{create_space, read, with, write};
-use crate::client::liar::{Liar, fetch};
+use crate::client::liar::fetch;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
@@ -138,7 +136,7 @@ fn spaces(scene: &mut Scene<'_>, group: &str) -> [Space; 4] {
 /// Proves an entry, checks the file with `consortium verify`, and returns the reply.
 fn prove(scene: &mut Scene<'_>, key: &str) -> Value {
     let proof = scene.ok(&read("entries.prove", key));
-    fs::write(scene.place.path("entry.proof"), text(&proof["file"])).expect("written");
+    scene.place.write("entry.proof", text(&proof["file"]));
     let genesis = "--genesis=ledger/genesis.json";
     scene
         .place
@@ -437,31 +435,9 @@ fn a_running_writer_publishes_nothing_after_its_space_is_removed(scene: &mut Sce
 /// Runs `calls` through a proxy, and asserts that the secret is in no path, no response and no
 /// submission. Blocks are made only of submissions.
 fn assert_nothing_leaks(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'_>)) {
-    let log = Arc::new(Mutex::new(String::new()));
-    let submissions = Arc::clone(&log);
-    let submit = move |body: Vec<u8>| {
-        let mut log = submissions.lock().expect("no thread panics");
-        log.push_str(&String::from_utf8_lossy(&body));
-        body
-    };
-    let responses = Arc::clone(&log);
-    let tell = move |path: &str, line: &str| {
-        let mut log = responses.lock().expect("no thread panics");
-        log.extend([path, " ", line, "\n"]);
-        line.to_owned()
-    };
-
-    let proxy = Liar::submitting(&scene.members[0], submit, tell);
-    scene.connect_only_to(proxy.url());
-    calls(scene);
-    scene.connect_to_all();
-
-    let log = log.lock().expect("no thread panics");
+    let log = traffic(scene, calls);
     assert!(log.contains("/v1/transactions"), "the proxy was not used");
-    for form in [SECRET, &hex::encode(SECRET)] {
-        let leak = log.lines().find(|line| line.contains(form));
-        assert_eq!(leak, None);
-    }
+    assert_lacks(&log, &[SECRET, &hex::encode(SECRET)]);
 }
 
 fn fields_are_set_once_in_every_kind_of_space(scene: &mut Scene<'_>) {

@@ -1,7 +1,5 @@
 //! Writing and reading values that can be erased.
 
-use std::fs;
-
 use consortium::application::kv;
 use consortium::application::records::{Operation, ReaderChange};
 use serde_json::json;
@@ -206,7 +204,7 @@ fn a_secret_value_is_agreed_disclosed_and_erased(scene: &mut Scene<'_>) {
     let message = scene.fails(&read("get", &first), "failed");
     assert!(message.contains("forgotten"), "{message}");
     assert_eq!(scene.ok(&read("get", &second)), "mumps");
-    let file = fs::read_to_string(scene.place.path("claim.proof")).expect("a disclosure");
+    let file = scene.place.read("claim.proof");
     assert_eq!(scene.ok(&json!({ "call": "check", "file": file })), true);
     // The last byte of the envelope is not part of its commitment.
     let (start, last) = file.split_at(file.len() - "0\"\n}\n".len());

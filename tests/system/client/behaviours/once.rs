@@ -69,7 +69,7 @@ fn an_id_outlives_its_transaction_with_every_client() {
         let text = fs::read(place.path(file)).expect("a genesis file");
         let mut genesis: Value = serde_json::from_slice(&text).expect("JSON");
         genesis["parameters"]["expiry_blocks_max"] = EXPIRY_BLOCKS_MAX.into();
-        fs::write(place.path(file), genesis.to_string()).expect("written");
+        place.write(file, genesis.to_string());
     }
     let member = place.start("ledger/alice");
     Topic::of(place, vec![member])
@@ -78,15 +78,7 @@ fn an_id_outlives_its_transaction_with_every_client() {
 }
 
 fn a_late_retry_gets_the_first_result(scene: &mut Scene<'_>) {
-    let settings = fs::read_to_string(scene.place.path("ledger/alice/member.toml"));
-    let settings = settings.expect("the member's settings");
-    let address = settings
-        .lines()
-        .find_map(|it| it.strip_prefix("listen_api = "));
-    scene.members = vec![format!(
-        "http://{}",
-        address.expect("an address").trim_matches('"')
-    )];
+    scene.members = vec![scene.place.url("ledger/alice")];
     scene.connect_to_all();
     let ids = |scene: &Scene<'_>| {
         let usage = fetch(&scene.members[0], "/v1/usage");
@@ -252,12 +244,10 @@ fn one_false_height_does_not_move_the_expiry(scene: &mut Scene<'_>) {
     scene.ok(&call);
     // Two members have no median, so the client needs a proof.
     for (lie, listed) in [(0, 4), (0, 2), (1_u64 << 40, 4), (1 << 40, 2)] {
-        let liar = Liar::new(&scene.members[0], str::to_owned, move |path, line| {
-            if path != "/v1/status" {
-                return line.to_owned();
+        let liar = Liar::rewriting(&scene.members[0], move |path, status| {
+            if path == "/v1/status" {
+                status["height"] = lie.into();
             }
-            let status = serde_json::from_str(line).expect("JSON");
-            with(status, &json!({ "height": lie })).to_string()
         });
         scene.settle();
         let members = [&[liar.url()], &scene.members[1..listed]].concat();
@@ -278,14 +268,11 @@ fn one_member_cannot_decide_a_dry_run(scene: &mut Scene<'_>) {
         scene.connect_to_all();
         let expected = scene.ok(&call);
         assert_eq!(expected["code"] == 0, would_pass);
-        let liar = Liar::new(&scene.members[0], str::to_owned, move |path, line| {
-            if path != "/v1/dry-run" {
-                return line.to_owned();
+        let liar = Liar::rewriting(&scene.members[0], move |path, response| {
+            if path == "/v1/dry-run" {
+                response["result"]["code"] = u8::from(would_pass).into();
+                response["height"] = (1_u64 << 40).into();
             }
-            let mut response: Value = serde_json::from_str(line).expect("JSON");
-            response["result"]["code"] = u8::from(would_pass).into();
-            response["height"] = (1_u64 << 40).into();
-            response.to_string()
         });
         for listed in [3, 4] {
             let members = [&[liar.url()], &scene.members[1..listed]].concat();

@@ -1,7 +1,5 @@
 //! Verifying proof files with several pages, such as the history of a prefix.
 
-use std::fs;
-
 use consortium::blocks::proof::{Proof, StateProof};
 use serde_json::{Value, json};
 
@@ -118,7 +116,7 @@ fn a_file_that_lacks_a_page_is_rejected(scene: &mut Scene<'_>) {
 }
 
 fn a_closed_prefix_is_named_and_hides_nothing_else(scene: &mut Scene<'_>) {
-    let file = fs::read_to_string(scene.place.path("closed.proof")).expect("it was saved");
+    let file = scene.place.read("closed.proof");
     let answer = json!({ "entries": [["c/1", 1], ["c/3", 1]], "closed": ["c/2/"] });
     assert_eq!(
         scene.ok(&json!({ "call": "check", "file": file })),

@@ -3,7 +3,6 @@
 //! The command line, Rust's entries and the bindings encrypt such fields. Every call that takes an
 //! encoded operation must refuse them.
 
-use std::fs;
 use std::sync::{Arc, Mutex};
 
 use consortium::application::records::{FieldSet, Operation};
@@ -41,7 +40,7 @@ fn all_clients_behave_alike() {
     let topic = Topic::new(&["--names", "alice"]).quick_with(&[]);
     let topic = topic.then(rows![nothing_is_sent_without_the_list_of_public_fields]);
     let topic = topic.prepare(|scene| {
-        fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
+        scene.place.write("rulebook.toml", RULEBOOK);
         scene.run("rulebook propose rulebook.toml --as alice");
     });
     topic.check(rows![
@@ -56,7 +55,7 @@ fn all_clients_behave_alike() {
 fn all_clients_behave_alike_with_a_key_for_a_prefix() {
     let place = found("alice");
     let members = start_all(&place, "alice");
-    fs::write(place.path("rulebook.toml"), RULEBOOK).expect("written");
+    place.write("rulebook.toml", RULEBOOK);
     command(&place, "rulebook propose rulebook.toml", "alice");
     Topic::of(place, members)
         .quick_with(&["python"])

@@ -1,7 +1,5 @@
 //! Verifying proof files offline.
 
-use std::fs;
-
 use consortium::blocks::proof::Proof;
 use consortium_testing::tiered;
 use serde_json::json;
@@ -64,7 +62,7 @@ fn alterations(file: &str) -> Vec<String> {
 fn an_altered_proof_is_rejected(scene: &mut Scene<'_>) {
     let key = scene.key("proved");
     scene.run(&format!("submit --proof put.proof put {key} paid"));
-    let mut files = vec![fs::read_to_string(scene.place.path("put.proof")).expect("is there")];
+    let mut files = vec![scene.place.read("put.proof")];
     for path in [
         format!("/v1/kv?certified=true&key={key}"),
         format!("/v1/kv?certified=true&key={key}/absent"),

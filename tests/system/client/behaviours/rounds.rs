@@ -3,7 +3,6 @@
 //! A request to a distant member belongs to the round after the latest one that had ended when it
 //! arrived. A busy machine can only make that count too high, so a row may try again.
 
-use std::fs;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -44,7 +43,7 @@ fn all_clients_behave_alike() {
 
     let protected = scratch_pad.then(rows![a_secret_is_written_after_few_rounds]);
     let governed = protected.prepare(|scene| {
-        fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
+        scene.place.write("rulebook.toml", RULEBOOK);
         scene.run("rulebook propose rulebook.toml --as member-0");
         scene.run("rulebook approve rulebook.toml --as member-1");
         scene.run("rulebook approve rulebook.toml --as member-2");

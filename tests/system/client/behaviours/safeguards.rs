@@ -1,6 +1,5 @@
 //! The check that every operation passes before it is signed (`docs/use/safeguards.md`).
 
-use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -61,12 +60,10 @@ fn create_spaces(scene: &mut Scene<'_>) {
     ));
     let many = (0..60).map(|number| format!("mallory/{number:02}/"));
     let lines = many.map(|prefix| creation(&prefix, &json!({ "forgettable": true })));
-    let lines = String::from_iter(lines);
-    let (place, words) = (scene.place, ["submit", "-", "--dir=ledger", "--as=mallory"]);
-    fs::write(place.path("lines"), lines).expect("written");
-    let input = File::open(place.path("lines")).expect("a file");
-    let output = place.program(&words).stdin(input).output();
-    assert!(output.expect("it runs").status.success());
+    scene.place.feed(
+        "submit - --dir=ledger --as=mallory",
+        &String::from_iter(lines),
+    );
     scene.settle();
 }
 

@@ -1,7 +1,5 @@
 //! Totals and their limits (`docs/use/computed.md`).
 
-use std::fs;
-
 use serde_json::json;
 
 use super::private_fields::{assert_refused, set};
@@ -33,7 +31,7 @@ fn all_clients_behave_alike() {
     let topic = Topic::new(&["--names", "alice"])
         .quick_with(&["python"])
         .prepare(|scene| {
-            fs::write(scene.place.path("rulebook.toml"), RULEBOOK).expect("written");
+            scene.place.write("rulebook.toml", RULEBOOK);
             scene.run("rulebook propose rulebook.toml --as alice");
             scene.run(r#"submit --as alice put orders/1 {"limit":10}"#);
             for _ in 0..2 {

@@ -1,15 +1,10 @@
 //! Updates that set fields of records, agreements on them, titles and the steps of a rulebook.
 
-use std::fs;
-use std::sync::Arc;
-
 use consortium::api::Wait;
 use consortium::application::records::{
     FieldSet, Operation, Proposal, RulebookProposal, Transaction, Update,
 };
-use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, HttpTransport, Options, TrustRoot};
-use consortium_datadir::keys;
+use consortium::client::Client;
 use serde_json::{Value, json};
 
 use crate::client::calls::{accept, changes, create_space, propose, read, with, write};
@@ -179,25 +174,8 @@ fn a_step_of_the_rulebook_reloads_only_its_own_keys(scene: &mut Scene<'_>) {
 
 /// Runs `calls` with a client that has the identity key of the member `alice`.
 pub(super) fn as_member<T>(scene: &Scene<'_>, calls: impl AsyncFnOnce(Client) -> T) -> T {
-    let genesis = fs::read_to_string(scene.place.path("ledger/genesis.json")).expect("a file");
-    let genesis = Genesis::from_json(&genesis).expect("a genesis file");
-    let identity = keys::identity(&scene.place.path("ledger/alice")).expect("a key");
-
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(async {
-        let members = Arc::new(HttpTransport(vec![
-            Api::new(&scene.members[0]).expect("a URL"),
-        ]));
-        let trust = TrustRoot::of(&genesis).expect("a valid genesis file");
-        let client = Client::new(
-            members,
-            trust,
-            &genesis.parameters,
-            identity,
-            Options::default(),
-        );
-        calls(client).await
-    })
+    runtime.block_on(async { calls(scene.place.client_of("alice")).await })
 }
 
 pub(super) fn submit_as_member(scene: &Scene<'_>, operation: &Operation) {

@@ -2,8 +2,6 @@
 //!
 //! One ledger passes through all the stages, from format 5 to format 7 with edition 2.
 
-use std::fs;
-
 use consortium::application::records::{
     OpenRulebook, Operation, Query, RULEBOOK_PROPOSALS, RulebookAnswer, RulebookProposal,
 };
@@ -62,7 +60,7 @@ fn upgrade(scene: &mut Scene<'_>) {
     let format = || fetch(&scene.members[0], "/v1/upgrade")["rules"]["format"].as_u64();
     let next = format().expect("a format") + 1;
     let consent = format!("format = {next}\nrevision = 0\n");
-    fs::write(scene.place.path("ledger/alice/upgrade.toml"), consent).expect("written");
+    scene.place.write("ledger/alice/upgrade.toml", consent);
     scene
         .place
         .until("the next format", || (format() == Some(next)).then_some(()));
@@ -85,7 +83,7 @@ fn adopt_first_edition(scene: &mut Scene<'_>) {
 
 fn adopt_second_edition(scene: &mut Scene<'_>) {
     let text = format!("edition = 2\n{RULEBOOK}");
-    fs::write(scene.place.path("rulebook.toml"), text).expect("written");
+    scene.place.write("rulebook.toml", text);
     scene.run("rulebook propose rulebook.toml --as alice");
 }
 

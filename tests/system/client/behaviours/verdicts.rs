@@ -3,8 +3,6 @@
 //! A file with a changed field must be rejected. The query in a proof is different, because nobody
 //! signs it, and the same pages can answer a similar one. There the Rust verifier is the reference.
 
-use std::fs;
-
 use bytes::Bytes;
 use consortium::application::records::check_answer;
 use consortium::blocks::proof::{Proof, StateProof};
@@ -64,9 +62,9 @@ fn save_proofs(scene: &mut Scene<'_>) {
     let prove = |path: &str| fetch(member, &format!("/v1/{path}&certified=true"))["proof"].take();
     for (name, path) in [("present", "kv?key=a/1"), ("absent", "record?key=a/3")] {
         let proof: Proof = serde_json::from_value(prove(path)).expect("a proof");
-        fs::write(scene.place.path(name), proof.to_json()).expect("written");
+        scene.place.write(name, proof.to_json());
     }
-    let founders = genesis(scene).founders;
+    let founders = scene.place.genesis().founders;
     let key = founders
         .iter()
         .find(|it| it.name == "member-0")
@@ -86,19 +84,11 @@ fn save_proofs(scene: &mut Scene<'_>) {
         "provenance?key=a/1&version=1",
     ];
     let pages = Value::from_iter(pages.map(prove));
-    fs::write(scene.place.path("pages"), pages.to_string()).expect("written");
-}
-
-fn saved(scene: &Scene<'_>, name: &str) -> String {
-    fs::read_to_string(scene.place.path(name)).expect("it was saved")
-}
-
-fn genesis(scene: &Scene<'_>) -> Genesis {
-    Genesis::from_json(&saved(scene, "ledger/genesis.json")).expect("a document")
+    scene.place.write("pages", pages.to_string());
 }
 
 fn pages(scene: &Scene<'_>) -> Vec<StateProof> {
-    serde_json::from_str(&saved(scene, "pages")).expect("proofs")
+    serde_json::from_str(&scene.place.read("pages")).expect("proofs")
 }
 
 /// Returns the client's verdict. Any error other than a rejection of the proof fails the test.
@@ -172,7 +162,7 @@ fn changed_fields(file: &str, done: &mut Vec<String>) -> Vec<String> {
 }
 
 fn a_change_to_any_field_of_any_kind_of_proof_is_rejected(scene: &mut Scene<'_>) {
-    let mut files = FILES.map(|name| saved(scene, name)).to_vec();
+    let mut files = FILES.map(|name| scene.place.read(name)).to_vec();
     files.extend(
         pages(scene)
             .into_iter()
@@ -219,7 +209,7 @@ fn changed_queries(query: &[u8]) -> Vec<Vec<u8>> {
 }
 
 fn a_changed_query_gets_the_same_verdict(scene: &mut Scene<'_>) {
-    let (genesis, mut verdicts) = (genesis(scene), Vec::new());
+    let (genesis, mut verdicts) = (scene.place.genesis(), Vec::new());
     for page in pages(scene) {
         let (query, _) =
             check_answer(&page.header.state.expect("a root"), &page.map).expect("valid");
@@ -357,7 +347,7 @@ fn a_proof_of_a_custom_application_needs_its_code_only_in_rust(scene: &mut Scene
 
 fn a_hidden_name_is_only_a_claim(scene: &mut Scene<'_>) {
     for (name, is_claimed) in [("hidden", true), ("visible", false)] {
-        let file = saved(scene, name);
+        let file = scene.place.read(name);
         assert_eq!(
             scene.ok(&json!({ "call": "check", "file": file })),
             is_claimed

@@ -3,7 +3,7 @@
 //! The field `flags` of a call adds arguments, and the field `stderr` of a reply has the notes and
 //! warnings.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -254,11 +254,11 @@ impl<'a> CommandLine<'a> {
     }
 
     fn stderr(&self) -> String {
-        fs::read_to_string(self.place.path("driver.stderr")).expect("a command has run")
+        self.place.read("driver.stderr")
     }
 
     fn file(&self, name: &'static str, content: &str) -> &'static str {
-        fs::write(self.place.path(name), content).expect("written");
+        self.place.write(name, content);
         name
     }
 }

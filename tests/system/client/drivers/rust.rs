@@ -3,7 +3,6 @@
 //! A call that mentions `_private/` goes through the `Keyring`, and any other through the `Client`.
 //! The field `keyring` (true or false) overrides that choice.
 
-use std::fs;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ pub(crate) struct Rust {
 
 impl Rust {
     pub(crate) fn new(place: &Place) -> Self {
-        let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("is there");
+        let genesis = place.read("ledger/genesis.json");
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         Self {
             runtime: runtime.enable_all().build().expect("a runtime"),

@@ -36,8 +36,8 @@ fn free_ports() -> [u16; 2] {
 /// Starts nginx with a new certificate and the `location` block of the manual.
 fn start_nginx(place: &Place, port: u16) -> Running {
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
-    fs::write(place.path("proxy.key"), own.signing_key.serialize_pem()).expect("written");
-    fs::write(place.path("proxy.crt"), own.cert.pem()).expect("written");
+    place.write("proxy.key", own.signing_key.serialize_pem());
+    place.write("proxy.crt", own.cert.pem());
     let manual = include_str!("../../../../../docs/operate/access.md");
     let location = manual.split("```").find_map(|it| it.strip_prefix("nginx"));
     let member = url(place, "alice").replace("https://", "");
@@ -53,7 +53,7 @@ fn start_nginx(place: &Place, port: u16) -> Running {
          {buffers} server {{ listen 127.0.0.1:{port} ssl; ssl_certificate proxy.crt; \
          ssl_certificate_key proxy.key; {location} }} }}"
     );
-    fs::write(place.path("nginx.conf"), settings).expect("written");
+    place.write("nginx.conf", settings);
     let mut nginx = Command::new("nginx");
     nginx
         .args(["-e", "nginx.log", "-c", "nginx.conf", "-p"])
@@ -102,7 +102,7 @@ fn clients_reach_a_member_behind_nginx_and_follow_its_new_certificate() {
 fn admit(place: &Place, name: &str, members: &[&str]) -> Running {
     let [p2p, api] = free_ports();
     let generate = format!("key generate --name {name} --address 127.0.0.1:{p2p} --api-port {api}");
-    fs::write(place.path("new.json"), command(place, &generate, name)).expect("written");
+    place.write("new.json", command(place, &generate, name));
     for member in members {
         command(place, "member invite new.json", member);
     }
@@ -218,7 +218,7 @@ fn a_job_finds_its_member_again_although_a_newcomer_joined_before_the_outage() {
     drop(running.remove(0));
     fs::remove_file(&report).expect("it exists");
     place.until("the job's note", || {
-        let log = fs::read_to_string(place.path("erp.log")).expect("a log");
+        let log = place.read("erp.log");
         log.contains("cannot report").then_some(())
     });
     let _alice = place.start("ledger/alice");

@@ -4,10 +4,10 @@
 
 mod lasting;
 
-use consortium::api::statements::{Greeting, KeyToken, Statement, Unverified};
+use consortium::api::statements::{Greeting, KeyToken, Unverified};
 use consortium::crypto::{Digest, SecretKey};
 
-use crate::access::keys::{chain, command, configure, identity, start_all, url};
+use crate::access::keys::{chain, command, configure, start_all, url};
 use crate::client::calls::{events, put, read};
 use crate::client::impostor::{CLOCK, Impostor};
 use crate::client::scene::Scene;
@@ -112,7 +112,7 @@ fn no_token_follows_a_false_greeting(scene: &mut Scene<'_>) {
         }),
     ];
     for (cause, forge) in forgeries {
-        let (alice, chain) = (identity(scene.place, "alice"), chain(scene.place));
+        let (alice, chain) = (scene.place.identity("alice"), chain(scene.place));
         let impostor = Impostor::start(move |greeting| forge(greeting, &alice, &chain));
         let failure = failure_at(scene, &impostor.url);
         assert!(failure.contains(cause), "{cause}: {failure}");
@@ -124,7 +124,7 @@ fn no_token_follows_a_false_greeting(scene: &mut Scene<'_>) {
 fn one_member_alone_cannot_vouch_for_the_committee(scene: &mut Scene<'_>) {
     let chain = chain(scene.place);
     let servers = [
-        (identity(scene.place, "dave"), 1),
+        (scene.place.identity("dave"), 1),
         (SecretKey::from_seed([9; 32]), 0),
     ];
     for (key, count) in servers.into_iter().take(consortium_testing::tiered(1, 2)) {
