@@ -312,7 +312,7 @@ impl Place {
     /// Waits until the members in `ledger` have converted their records after a move to format 7.
     pub(crate) fn until_converted(&self) {
         self.until("the end of the conversion", || {
-            let status = self.json(&["status", "--dir", "ledger"]).to_string();
+            let status = self.json("status --dir ledger").to_string();
             (!status.contains(r#""conversion""#)).then_some(())
         });
     }
@@ -323,7 +323,7 @@ impl Place {
         self.until("a member that serves", || {
             let ended = member.0.try_wait().expect("a process");
             assert_eq!(ended, None, "the member in {dir} ended");
-            let status = self.run(&["status", "--dir", dir, "-o", "json"]);
+            let status = self.run(&format!("status --dir {dir} -o json"));
             let status: Value = serde_json::from_slice(&status.stdout).ok()?;
             (status["members"][0]["reachable"] == true).then_some(())
         });
@@ -553,7 +553,7 @@ impl Dev {
 pub(crate) fn check_history(place: &Place, members: usize, results: &[Value]) {
     let tails = (0..members).map(|member| {
         let dir = format!("ledger/member-{member}");
-        place.done(&["tail", "--from", "0", "-o", "json", "--dir", &dir])
+        place.done(&format!("tail --from 0 -o json --dir {dir}"))
     });
     let tails: BTreeSet<String> = tails.collect();
     assert_eq!(tails.len(), 1, "one history");

@@ -65,7 +65,7 @@ impl Ledger {
         for _ in 0..count {
             let key = format!("k{}", self.written);
             self.place
-                .done(&["submit", "--api", &apis, "put", &key, "value"]);
+                .done(&format!("submit --api {apis} put {key} value"));
             self.written += 1;
         }
     }
@@ -86,7 +86,7 @@ impl Ledger {
     }
 
     pub(crate) fn members(&self) -> Vec<Value> {
-        let list = self.done(&["member", "list"]);
+        let list = self.done("member list");
         list["members"].as_array().expect("a list").clone()
     }
 
@@ -126,7 +126,7 @@ impl Ledger {
             });
             // `list` reads the newest certified state, which may be older than what `get` reads.
             let entries = self.place.until("a list that has the last write", || {
-                let listed = self.place.json(&["list", "k", "--dir", name]);
+                let listed = self.place.json(&format!("list k --dir {name}"));
                 let entries = listed["entries"].as_array().expect("a list");
                 let has_last = entries.iter().any(|entry| entry["key"] == last);
                 has_last.then(|| entries.clone())

@@ -44,7 +44,7 @@ fn steps(place: &Place, filter: &str, count: usize) -> Vec<Value> {
 #[test]
 fn an_agreement_executes_when_all_parties_accept_and_can_be_proved_and_followed() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
+    let _dev = Dev::start(&place, "--names alice,bob,carol,dave");
     three_parties(&place);
     rejections(&place);
     repetitions(&place);
@@ -95,8 +95,8 @@ fn three_parties(place: &Place) {
     );
 
     done(place, &format!("agreement show {id} --proof p"));
-    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
-    let proved = place.done(&[&verify[..], &["p"]].concat());
+    let verify = "verify --genesis ledger/genesis.json --proof";
+    let proved = place.done(&format!("{verify} p"));
     for fact in [
         "(executed)",
         "accepted by bob",
@@ -108,7 +108,7 @@ fn three_parties(place: &Place) {
     let proof = place.read("p");
     let forged = proof.replace(&hex::encode("chairs"), &hex::encode("tables"));
     place.write("forged", forged);
-    assert_eq!(code(&place.run(&[&verify[..], &["forged"]].concat())), 4);
+    assert_eq!(code(&place.run(&format!("{verify} forged"))), 4);
 
     let followed = steps(place, "--prefix orders/", 3);
     let names = followed.iter().map(|step| &step["step"]);

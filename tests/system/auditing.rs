@@ -7,23 +7,19 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, assert_error, code, err, with_changed};
+use crate::support::{Dev, Place, code, err, with_changed};
 
 const ONLINE: &str = "--dir ledger";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
 /// Enough keys for three pages.
 const BULK_KEYS: usize = 2100;
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Returns the statement of the valid proof in `file`.
 fn statement(place: &Place, file: &str) -> String {
     let verify = format!("verify --genesis ledger/genesis.json --proof {file}");
-    let report = place.json(&words(&verify));
+    let report = place.json(&verify);
     let statement = report["statement"].as_str().expect("a statement");
-    assert!(place.done(&words(&verify)).contains(statement));
+    assert!(place.done(&verify).contains(statement));
     statement.to_owned()
 }
 
@@ -41,11 +37,11 @@ fn rows(file: &str) -> Vec<Vec<String>> {
 #[test]
 fn members_are_named_in_commands_ballots_and_the_log() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
-    let done = |line: &str| place.done(&words(line));
-    let json = |line: &str| place.json(&words(line));
+    let _dev = Dev::start(&place, "--names alice,bob,carol,dave");
+    let done = |line: &str| place.done(line);
+    let json = |line: &str| place.json(line);
     // The next command asks a member that may not have executed the previous one yet.
-    let settle = || place.agree(&words(ONLINE), 4);
+    let settle = || place.agree(ONLINE, 4);
     let list = json("member list --dir ledger");
     let members = list["members"].as_array().expect("members");
     let id = |name: &str| {
@@ -71,21 +67,23 @@ fn members_are_named_in_commands_ballots_and_the_log() {
         (&json!(ballot), &json!("alice"))
     );
     place.until("status counts the ballot", || {
-        let status = place.run(&words("status --dir ledger/bob")).stdout;
+        let status = place.run("status --dir ledger/bob").stdout;
         String::from_utf8_lossy(&status)
             .contains("waiting for bob: 1 ballot (")
             .then_some(())
     });
 
-    let unknown = place.run(&words("member weight erin 2 --dir ledger/bob"));
-    assert_eq!(code(&unknown), 1);
-    assert_error(&err(&unknown), "no_member: no member is named 'erin'");
+    place.fails(
+        "member weight erin 2 --dir ledger/bob",
+        1,
+        "no_member: no member is named 'erin'",
+    );
     let create = format!(
         "space create s/ --dir ledger --as {} --writers",
         &id("alice")[..12]
     );
     let by_id = format!("{create} {}", id("bob"));
-    place.fails(&words(&by_id), 2, "invalid_name: bob");
+    place.fails(&by_id, 2, "invalid_name: bob");
     assert_eq!(json(&format!("{create} bob"))["owner"], "alice");
 
     let put = json!({ "do": [{ "put": { "key": "deal", "value": "yes" } }] });
@@ -134,8 +132,8 @@ fn members_are_named_in_commands_ballots_and_the_log() {
 #[test]
 fn an_archive_answers_like_the_members_and_proves_its_answers() {
     let place = Place::new();
-    let dev = Dev::start(&place, &["--names", "alice"]);
-    let done = |line: &str| place.done(&words(&format!("{line} {ONLINE}")));
+    let dev = Dev::start(&place, "--names alice");
+    let done = |line: &str| place.done(&format!("{line} {ONLINE}"));
     done("space create people/ --writers alice --forgettable");
     for prefix in ["invoices/", "bulk/", "last"] {
         done(&format!("space create {prefix} --writers everybody"));
@@ -145,9 +143,9 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     }
     done("forget people/2 --as alice");
     // A new view ends an extent, and proofs after it need the committee change.
-    place.done(&words("key rotate --dir ledger/alice"));
+    place.done("key rotate --dir ledger/alice");
     place.until("the next view", || {
-        (place.json(&words("member list --dir ledger"))["view"] == 1).then_some(())
+        (place.json("member list --dir ledger")["view"] == 1).then_some(())
     });
     done("submit --as alice --proof put.proof put invoices/17 =paid");
     let said = statement(&place, "put.proof");
@@ -159,10 +157,10 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     let value = "x".repeat(500);
     let lines = (0..BULK_KEYS).map(|number| format!("put bulk/{number:04} {value}\n"));
     place.feed("submit - --dir ledger", &lines.collect::<String>());
-    let height = place.json(&words("submit put last one --dir ledger"))["height"].as_u64();
+    let height = place.json("submit put last one --dir ledger")["height"].as_u64();
     place.until("the archive has everything", || {
-        let archived = place.json(&words("archive backup --dir ledger/alice"));
-        let value = place.run(&words(&format!("get people/1 {OFFLINE}"))).stdout;
+        let archived = place.json("archive backup --dir ledger/alice");
+        let value = place.run(&format!("get people/1 {OFFLINE}")).stdout;
         (archived["height"].as_u64() >= height && value == b"Ada\n").then_some(())
     });
 
@@ -176,7 +174,7 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
         "tail --from 0 --signer alice -o csv",
     ];
     let answers = questions.map(done);
-    let all = place.json(&words("list bulk/ --dir ledger"));
+    let all = place.json("list bulk/ --dir ledger");
     assert_eq!(all["entries"].as_array().map(Vec::len), Some(BULK_KEYS));
     assert_eq!(
         (&all["next"], &all["certified"]),
@@ -201,29 +199,29 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
         &statement(&place, "again.proof"),
         r#"set "invoices/17" to "=paid""#,
     );
-    assert_eq!(code(&place.run(&words("status -o csv --dir ledger"))), 2);
+    assert_eq!(code(&place.run("status -o csv --dir ledger")), 2);
 
-    let mut get = place.program(&words("get invoices/17 --dir ledger"));
+    let mut get = place.program("get invoices/17 --dir ledger");
     let output = get.env("CONSORTIUM_ARCHIVE", "elsewhere").output();
     assert_eq!(output.expect("it runs").stdout, b"=paid\n");
 
     stop_during_a_listing(&place, dev);
     for (question, answer) in questions.iter().zip(&answers) {
         assert_eq!(
-            place.done(&words(&format!("{question} {OFFLINE}"))),
+            place.done(&format!("{question} {OFFLINE}")),
             *answer,
             "{question}"
         );
     }
     check_offline_proofs(&place);
-    let output = place.run(&words(&format!("tail --from 0 {OFFLINE}")));
+    let output = place.run(&format!("tail --from 0 {OFFLINE}"));
     assert_has(&err(&output), "the archive ends at block");
     check_damage(&place);
 }
 
 /// A listing prints its first page before it fetches the last, so its memory is bounded.
 fn stop_during_a_listing(place: &Place, dev: Dev) {
-    let mut list = place.program(&words("list bulk/ -o csv --dir ledger"));
+    let mut list = place.program("list bulk/ -o csv --dir ledger");
     let list = list.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut list = list.expect("it runs");
     let mut pipe = list.stdout.take().expect("a pipe");
@@ -259,30 +257,26 @@ fn check_offline_proofs(place: &Place) {
             "This file does not prove a name for that key",
         ),
     ] {
-        place.done(&words(&format!(
-            "{question} --proof offline.proof {OFFLINE}"
-        )));
+        place.done(&format!("{question} --proof offline.proof {OFFLINE}"));
         assert_has(&statement(place, "offline.proof"), want);
     }
     // That put was signed together with others.
     let grouped = format!("tail --from 1000 --proof grouped.proof {OFFLINE}");
-    place.fails(&words(&grouped), 1, "proof_has_neighbours");
+    place.fails(&grouped, 1, "proof_has_neighbours");
     assert!(!place.path("grouped.proof").exists());
 
     // The statement quotes an unusual prefix, but the field that scripts read does not.
-    place.done(&words(&format!("list a:b --proof odd.proof {OFFLINE}")));
+    place.done(&format!("list a:b --proof odd.proof {OFFLINE}"));
     assert_has(&statement(place, "odd.proof"), r#"list, prefix "a:b""#);
     let verify = "verify --genesis ledger/genesis.json --proof odd.proof";
-    let report = place.json(&words(verify));
+    let report = place.json(verify);
     assert_eq!(report["proof"]["page"]["query"], "list, prefix a:b");
     for (question, want) in [
         ("get people/2", "forgotten"),
         ("get nothing", "absent"),
         ("list --at 999999", "above_archive"),
     ] {
-        let output = place.run(&words(&format!("{question} {OFFLINE}")));
-        assert_eq!(code(&output), 1, "{question}");
-        assert_error(&err(&output), want);
+        place.fails(&format!("{question} {OFFLINE}"), 1, want);
     }
 }
 
@@ -297,7 +291,7 @@ fn check_damage(place: &Place) {
     let chain = first(place.path("backup")).min().expect("a chain");
     let extent = first(chain.clone()).find(|it| it.extension().is_some_and(|it| it == "extent"));
     let extent = extent.expect("the first view's blocks");
-    let tail = || place.run(&words(&format!("tail --from 0 {OFFLINE}")));
+    let tail = || place.run(&format!("tail --from 0 {OFFLINE}"));
     let flip = |bytes: &mut Vec<u8>| *bytes.last_mut().expect("bytes") ^= 1;
     let output = with_changed(&chain.join("tail"), flip, tail);
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -324,13 +318,13 @@ fn the_proof_of_a_transaction_shows_keys_outside_its_prefix_only_on_request() {
     let _dev = Dev::start(&place, &[]);
     let put = |key| json!({ "put": { "key": key, "value": "yes" } });
     let both = json!({ "transact": { "do": [put("deal/1"), put("deal/2")] } });
-    place.done(&words(&format!("submit {both} {ONLINE}")));
+    place.done(&format!("submit {both} {ONLINE}"));
 
     let tail = |rest| format!("tail --from 0 --proof saved.proof --prefix {rest} {ONLINE}");
-    place.fails(&words(&tail("deal/1")), 1, "proof_has_neighbours");
+    place.fails(&tail("deal/1"), 1, "proof_has_neighbours");
     assert!(!place.path("saved.proof").exists());
-    place.done(&words(&tail("deal/1 --with-neighbours")));
-    place.done(&words(&tail("deal/")));
+    place.done(&tail("deal/1 --with-neighbours"));
+    place.done(&tail("deal/"));
 }
 
 #[test]
@@ -338,25 +332,25 @@ fn a_proof_file_shows_another_record_only_on_request() {
     for format in ["6", "7"] {
         let place = Place::new();
         let _dev = Dev::start(&place, &["--format", format]);
-        place.done(&words(&format!("submit put deal/1 asked {ONLINE}")));
-        place.done(&words(&format!("submit put deal/2 other {ONLINE}")));
+        place.done(&format!("submit put deal/1 asked {ONLINE}"));
+        place.done(&format!("submit put deal/2 other {ONLINE}"));
         let shows_other = || {
             let file = place.read("saved.proof");
             fs::remove_file(place.path("saved.proof")).expect("removed");
             file.contains(&hex::encode("other"))
         };
 
-        place.done(&words(&format!("get deal/1 --proof saved.proof {ONLINE}")));
+        place.done(&format!("get deal/1 --proof saved.proof {ONLINE}"));
         assert!(!shows_other());
 
         for query in ["history deal/1", "history --prefix deal/1", "list deal/1"] {
             let mut line = format!("{query} --proof saved.proof {ONLINE}");
             if format == "6" {
-                place.fails(&words(&line), 1, "proof_has_neighbours");
+                place.fails(&line, 1, "proof_has_neighbours");
                 assert!(!place.path("saved.proof").exists());
                 line += " --with-neighbours";
             }
-            place.done(&words(&line));
+            place.done(&line);
             statement(&place, "saved.proof");
             assert_eq!(shows_other(), format == "6", "{line}");
         }

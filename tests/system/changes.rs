@@ -9,27 +9,26 @@ use crate::support::{Dev, Place, code, err};
 fn tail_prints_changes_and_says_where_to_continue() {
     let place = Place::new();
     let _dev = Dev::start(&place, &[]);
-    let run = |words: &[&str]| place.run(&[&["--dir", "ledger"], words].concat());
-    let tail =
-        |more: &[&str]| place.done(&[&["--dir", "ledger", "tail", "--changes"], more].concat());
-    assert_eq!(code(&run(&["submit", "put", "a", "one\ntwo"])), 0);
-    assert_eq!(code(&run(&["submit", "del", "absent"])), 1);
-    let text = tail(&[]);
+    let run = |line: &str| place.run(&format!("--dir ledger {line}"));
+    let tail = |more: &str| place.done(&format!("--dir ledger tail --changes {more}"));
+    assert_eq!(code(&run("submit put a one\ntwo")), 0);
+    assert_eq!(code(&run("submit del absent")), 1);
+    let text = tail("");
     assert_eq!(text.lines().count(), 1, "{text}");
     assert!(
         text.contains("  put  a  ") && text.contains("one\\ntwo"),
         "{text}"
     );
 
-    let note = err(&run(&["tail", "--changes"]));
+    let note = err(&run("tail --changes"));
     let (_, position) = note.trim().split_once("--from ").expect("a position");
-    assert_eq!(tail(&["--from", position]), "");
-    assert_eq!(code(&run(&["submit", "del", "a"])), 0);
-    let sheet = tail(&["--from", position, "-o", "csv"]).replace('"', "");
+    assert_eq!(tail(&format!("--from {position}")), "");
+    assert_eq!(code(&run("submit del a")), 0);
+    let sheet = tail(&format!("--from {position} -o csv")).replace('"', "");
     assert_eq!(sheet.lines().count(), 2, "{sheet}");
     assert!(sheet.contains(",delete,a,"), "{sheet}");
-    assert!(err(&run(&["tail", "--from", position])).contains("add --changes"));
-    let beyond = err(&run(&["tail", "--changes", "--from", "999999"]));
+    assert!(err(&run(&format!("tail --from {position}"))).contains("add --changes"));
+    let beyond = err(&run("tail --changes --from 999999"));
     assert!(beyond.contains("out_of_range"), "{beyond}");
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::{
-    Dev, Place, Running, assert_error, code, err, exchange, signal, want_checkpoint, with_changed,
+    Dev, Place, Running, code, err, exchange, signal, want_checkpoint, with_changed,
 };
 use serde_json::Value;
 
@@ -24,15 +24,8 @@ const VALUE: usize = 90 << 10;
 
 /// A `dev` of four members with frequent checkpoints, small segments and small log files.
 fn start(place: &Place) -> Dev {
-    let words = [
-        "--members",
-        "4",
-        "--checkpoint-blocks",
-        "16",
-        "--segment-bytes",
-        "4096",
-    ];
-    place.found(&words);
+    let line = "--members 4 --checkpoint-blocks 16 --segment-bytes 4096";
+    place.found(line);
     let genesis = place.read("ledger/genesis.json");
     let genesis: Value = serde_json::from_str(&genesis).expect("JSON");
     let rules = &genesis["parameters"]["checkpoints"];
@@ -91,7 +84,7 @@ fn du(dir: &Path) -> u64 {
 }
 
 fn list(place: &Place) -> Value {
-    place.json(&["checkpoint", "list", "--dir", "ledger"])
+    place.json("checkpoint list --dir ledger")
 }
 
 /// What the document says of `field` for each member.
@@ -138,8 +131,8 @@ fn pruned(place: &Place) {
         said.iter().zip(found).all(is_near).then_some(())
     });
     lowest_block_and_event_are_named(place, MEMBERS[0]);
-    place.done(&["get", "load-0-1", "--certified", "--dir", "ledger"]);
-    let status = place.json(&["status", "--dir", "ledger"]);
+    place.done("get load-0-1 --certified --dir ledger");
+    let status = place.json("status --dir ledger");
     assert!(
         of_members(&status, "checkpoint_height")
             .iter()
@@ -151,10 +144,10 @@ fn pruned(place: &Place) {
 /// The member in `dir` serves its lowest block and event, and names them if it is asked for less.
 fn lowest_block_and_event_are_named(place: &Place, dir: &str) {
     let lowest = || {
-        let held = place.json(&["checkpoint", "list", "--dir", dir]);
+        let held = place.json(&format!("checkpoint list --dir {dir}"));
         ["first_block", "first_sequence"].map(|field| of_members(&held, field)[0])
     };
-    let status = place.json(&["status", "--dir", dir]);
+    let status = place.json(&format!("status --dir {dir}"));
     let api = status["members"][0]["api"].as_str().expect("an address");
     let proof_status = |sequence: u64| {
         let client = consortium_testing::http();
@@ -203,7 +196,7 @@ fn is_between_snapshots(place: &Place) -> bool {
     let list = list(place);
     let rows = list["checkpoints"].as_array().into_iter().flatten();
     let newest = rows.filter_map(|row| row["height"].as_u64()).max();
-    let status = place.json(&["status", "--dir", "ledger"]);
+    let status = place.json("status --dir ledger");
     let tip = of_members(&status, "height").into_iter().max().unwrap_or(0);
 
     let next = &list["members"][0]["next"];
@@ -222,10 +215,10 @@ fn asked_for(place: &Place) {
 
         number += 1;
         let key = format!("small-{number}");
-        place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
+        place.done(&format!("submit --dir ledger put {key} value"));
         is_between_snapshots(place).then_some(())
     });
-    let made = place.json(&["checkpoint", "now", "--dir", "ledger"]);
+    let made = place.json("checkpoint now --dir ledger");
     let height = made["height"].as_u64().expect("a height");
     assert!(made["asked"].as_u64().is_some_and(|asked| asked <= height));
     let all = held_by_all(place, height - 1);
@@ -238,16 +231,16 @@ fn asked_for(place: &Place) {
     );
     for number in 0..9 {
         let key = format!("more-{number}");
-        place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
+        place.done(&format!("submit --dir ledger put {key} value"));
     }
     held_by_all(place, height);
 }
 
 /// A folder at rest is proved, and a flipped bit in a snapshot is named.
 fn proved(place: &Place, member: &str) {
-    let with = ["--genesis", "ledger/genesis.json", "--dir", member];
-    let log = [&["verify"][..], &with].concat();
-    let own = [&["checkpoint", "verify"][..], &with].concat();
+    let with = format!("--genesis ledger/genesis.json --dir {member}");
+    let log = format!("verify {with}");
+    let own = format!("checkpoint verify {with}");
     let verdict = place.json(&log);
     assert_eq!(verdict["ok"], true);
     let verdict = place.json(&own);
@@ -256,9 +249,9 @@ fn proved(place: &Place, member: &str) {
 
     // Another ledger's genesis file is no reason to replace healthy snapshots.
     let other = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/genesis.json");
-    let words = ["checkpoint", "verify", "--genesis", other, "--dir", member];
+    let line = ["checkpoint", "verify", "--genesis", other, "--dir", member];
     place.fails(
-        &words,
+        &line,
         4,
         "verification_failed: next: this member belongs to another",
     );
@@ -295,7 +288,7 @@ fn restarted(place: &Place, number: usize) {
         (!Path::new(&process).exists()).then_some(())
     });
     place.until("that it is not compared", || {
-        let compared = place.run(&["checkpoint", "verify", "--dir", "ledger"]);
+        let compared = place.run("checkpoint verify --dir ledger");
         let said = err(&compared);
         (code(&compared) == 1 && said.contains("some members were not compared: member-3: "))
             .then_some(())
@@ -304,8 +297,8 @@ fn restarted(place: &Place, number: usize) {
 
     // The ballot has ended and its blocks are pruned, so only the member's notes have this.
     let _running = place.start(member);
-    place.agree(&["--dir", "ledger"], 4);
-    let first = &place.json(&["member", "log", "--dir", member])["history"][0];
+    place.agree("--dir ledger", 4);
+    let first = &place.json(&format!("member log --dir {member}"))["history"][0];
     assert_eq!(
         first["description"],
         "proposed: set the weight of member-1 to 2"
@@ -319,16 +312,16 @@ fn members_checkpoint_prune_and_start_behind_it() {
     let place = Place::new();
     let _dev = start(&place);
     place.done(&["member", "weight", "member-1", "2", "--dir", MEMBERS[0]]);
-    place.agree(&["--dir", "ledger"], 4);
-    place.done(&["ballot", "reject", "member-1", "--dir", "ledger"]);
+    place.agree("--dir ledger", 4);
+    place.done("ballot reject member-1 --dir ledger");
     pruned(&place);
     asked_for(&place);
     place.until("that all are equal", || {
-        let compared = place.run(&["checkpoint", "verify", "--dir", "ledger"]);
+        let compared = place.run("checkpoint verify --dir ledger");
         assert_ne!(code(&compared), 4, "{}", err(&compared));
         (code(&compared) == 0).then_some(())
     });
-    let table = place.done(&["checkpoint", "list", "--dir", "ledger"]);
+    let table = place.done("checkpoint list --dir ledger");
     assert!(table.starts_with("HEIGHT"), "{table}");
     restarted(&place, 3);
 }
@@ -341,7 +334,7 @@ fn ask(place: &Place, member: &str, request: &str) -> String {
 /// A member that bootstraps, as its row says; nothing before it does.
 fn bootstrapping(place: &Place, member: &str, stage: &str) -> Value {
     place.until("a member that bootstraps", || {
-        let status = place.run(&["status", "--dir", member, "-o", "json"]);
+        let status = place.run(&format!("status --dir {member} -o json"));
         let status: Value = serde_json::from_slice(&status.stdout).ok()?;
         let row = status["members"][0].clone();
         assert_ne!(row["reachable"], true, "{row:#}");
@@ -362,7 +355,7 @@ fn door_of_a_start(place: &Place, member: &str) {
     for field in ["bytes_per_second", "seconds_left", "target_height"] {
         assert!(bootstrap.get(field).is_some_and(Value::is_null), "{field}");
     }
-    let table = place.done(&["status", "--dir", member]);
+    let table = place.done(&format!("status --dir {member}"));
     assert!(table.contains("bootstrapping walk"), "{table}");
     assert!(
         table.contains("member-3: bootstrapping, walk, view 0 proved"),
@@ -385,10 +378,9 @@ fn door_of_a_start(place: &Place, member: &str) {
         "{metrics}"
     );
     assert!(metrics.contains("consortium_bootstrapping 1"), "{metrics}");
-    let get = place.run(&["get", "a", "--dir", member]);
-    assert_eq!(code(&get), 1);
-    assert_error(
-        &err(&get),
+    place.fails(
+        &format!("get a --dir {member}"),
+        1,
         "bootstrapping: this member is bootstrapping: walk",
     );
 }
@@ -396,7 +388,7 @@ fn door_of_a_start(place: &Place, member: &str) {
 #[test]
 fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
     let place = Place::new();
-    place.found(&["--members", "4"]);
+    place.found("--members 4");
     let member = MEMBERS[3];
     want_checkpoint(&place, member, 0);
     for name in ["TERM", "INT"] {
@@ -418,11 +410,11 @@ fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
         .map(|member| place.start(member))
         .collect();
     let doors = MEMBERS.map(|member| place.api_address(member)).join(",");
-    place.agree(&["--api", &doors], 4);
+    place.agree(&format!("--api {doors}"), 4);
     let metrics = ask(&place, member, "GET /metrics");
     assert!(metrics.contains("consortium_bootstrapping 0"), "{metrics}");
     place.until("that there is nothing to compare", || {
-        let compared = place.run(&["checkpoint", "verify", "--api", &doors]);
+        let compared = place.run(&format!("checkpoint verify --api {doors}"));
         let said = String::from_utf8_lossy(&compared.stdout);
         let is_said = said.contains("no member has a snapshot yet");
         (code(&compared) == 0 && is_said).then_some(())
@@ -442,7 +434,7 @@ enum Gathering {
 impl Gathering {
     /// Nothing as long as it has no segment.
     fn of(place: &Place, member: &str) -> Option<Self> {
-        let status = place.run(&["status", "--dir", member, "-o", "json"]);
+        let status = place.run(&format!("status --dir {member} -o json"));
         let status: Value = serde_json::from_slice(&status.stdout).ok()?;
         let member = &status["members"][0];
         let told = &member["bootstrap"];
@@ -502,14 +494,14 @@ fn space_returns(place: &Place, members: &[&str], servers: &mut Vec<Running>) {
 /// The member loses its disk and gets a fresh key.
 fn wipe(place: &Place, member: &str, doors: &str) {
     fs::remove_dir_all(place.path(member).join("data")).expect("wiped");
-    place.done(&["rejoin", "--dir", member, "--api", doors]);
+    place.done(&format!("rejoin --dir {member} --api {doors}"));
 }
 
 #[test]
 #[ignore = "long: the bootstrap and the simulator also test a kill while gathering"]
 fn a_wiped_member_that_is_killed_while_it_gathers_goes_on_with_what_it_has() {
     let place = Place::new();
-    place.found(&["--members", "4"]);
+    place.found("--members 4");
     set(&place, "keep_checkpoints", 1);
     set(&place, "log_file_mib", 8);
     // A few seconds for a state of some MiB.
@@ -542,19 +534,19 @@ fn a_wiped_member_that_is_killed_while_it_gathers_goes_on_with_what_it_has() {
         .for_each(|server| signal("CONT", server.0.id()));
 
     let doors = format!("{doors},{}", place.api_address(member));
-    place.agree(&["--api", &doors], 4);
-    place.done(&["submit", "--api", &doors, "put", "late", "value"]);
-    place.agree(&["--api", &doors], 4);
+    place.agree(&format!("--api {doors}"), 4);
+    place.done(&format!("submit --api {doors} put late value"));
+    place.agree(&format!("--api {doors}"), 4);
     assert_eq!(newcomer.end("TERM"), Some(0));
-    let genesis = ["--genesis", "ledger/genesis.json"];
-    let verdict = place.json(&[&["verify", "--dir", member], &genesis[..]].concat());
+    let genesis = "--genesis ledger/genesis.json";
+    let verdict = place.json(&format!("verify --dir {member} {genesis}"));
     assert_eq!(verdict["ok"], true, "{verdict:#}");
 }
 
 #[test]
 fn a_parent_that_goes_ends_a_member_that_bootstraps() {
     let place = Place::new();
-    place.found(&["--members", "4"]);
+    place.found("--members 4");
     want_checkpoint(&place, MEMBERS[3], 0);
     let words = ["start", "--dir", MEMBERS[3], "--until-input-ends"];
     let mut command = place.program(&words);
@@ -568,22 +560,22 @@ fn a_parent_that_goes_ends_a_member_that_bootstraps() {
 #[test]
 fn what_cannot_be_meant_is_refused() {
     let place = Place::new();
-    let init = ["init", "--members", "1", "--dir", "ledger"];
-    let few = [&init[..], &["--checkpoint-blocks", "3"]].concat();
+    let init = "init --members 1 --dir ledger";
+    let few = format!("{init} --checkpoint-blocks 3");
     place.fails(
         &few,
         2,
         "out_of_range: checkpoints.every_blocks must be 0 or between 8",
     );
-    let dev = ["dev", "--dir", "ledger", "--checkpoint-bytes", "3"];
+    let dev = "dev --dir ledger --checkpoint-bytes 3";
     place.fails(
-        &dev,
+        dev,
         2,
         "out_of_range: checkpoints.every_bytes must be 0 or at least 1024",
     );
-    let large = [&init[..], &["--segment-bytes", "9000000"]].concat();
+    let large = format!("{init} --segment-bytes 9000000");
     place.fails(&large, 2, "out_of_range: between 1 KiB and 1 MiB");
-    place.done(&init);
+    place.done(init);
     let printed = place.done(&["config", "print", "--dir", MEMBERS[0]]);
     for key in ["prune = true", "keep_checkpoints = 2", "keep_blocks = 0"] {
         let (meaning, _) = printed.split_once(key).expect("it is printed");
@@ -607,7 +599,7 @@ fn what_cannot_be_meant_is_refused() {
     fs::write(&path, text).expect("written");
     place.fails(&verify, 2, "needs_genesis");
     place.fails(
-        &["checkpoint", "now", "--api", "http://127.0.0.1:1"],
+        "checkpoint now --api http://127.0.0.1:1",
         2,
         "needs_member_dir: --dir MEMBER_DIR",
     );

@@ -18,7 +18,7 @@ fn json(output: &Output) -> Value {
 #[test]
 fn version_names_the_commit_on_standard_error_only() {
     let place = Place::new();
-    let output = place.run(&["--version"]);
+    let output = place.run("--version");
     assert_eq!(code(&output), 0);
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(out(&output), format!("consortium {version}\n"));
@@ -28,19 +28,14 @@ fn version_names_the_commit_on_standard_error_only() {
 #[test]
 fn help_completions_and_manual_come_from_the_grammar() {
     let place = Place::new();
-    for words in [
-        &["--help"][..],
-        &["submit", "--help"],
-        &["completions", "bash"],
-        &["man"],
-    ] {
+    for words in ["--help", "submit --help", "completions bash", "man"] {
         let output = place.run(words);
         assert_eq!(code(&output), 0, "{words:?}");
         assert!(out(&output).contains("consortium"), "{words:?}");
         assert!(output.stderr.is_empty(), "{words:?}");
     }
-    assert!(out(&place.run(&["submit", "--help"])).contains("consortium submit put"));
-    assert!(out(&place.run(&["man", "dev"])).contains("consortium\\-dev"));
+    assert!(out(&place.run("submit --help")).contains("consortium submit put"));
+    assert!(out(&place.run("man dev")).contains("consortium\\-dev"));
 }
 
 #[test]
@@ -64,16 +59,16 @@ fn variables_that_are_set_to_nothing_are_not_set() {
 #[test]
 fn wrong_usage_is_2_and_says_what_to_type() {
     let place = Place::new();
-    let cases: [&[&str]; 9] = [
-        &["nothing"],
-        &["archive", "kept"],
-        &["restore", "--archive", "kept"],
-        &["get"],
-        &["status"],
-        &["submit", "--api", "http://127.0.0.1:1", "drop", "k"],
-        &["start"],
-        &["verify"],
-        &["get", "key", "--api", "ftp://x"],
+    let cases = [
+        "nothing",
+        "archive kept",
+        "restore --archive kept",
+        "get",
+        "status",
+        "submit --api http://127.0.0.1:1 drop k",
+        "start",
+        "verify",
+        "get key --api ftp://x",
     ];
     for words in cases {
         let output = place.run(words);
@@ -117,21 +112,14 @@ fn json_output_adds_one_line_with_the_name_of_the_error() {
 #[test]
 fn what_is_not_there_is_1() {
     let place = Place::new();
-    let cases: &[&[&str]] = &[
-        &[
-            "get",
-            "key",
-            "--api",
-            "http://127.0.0.1:1",
-            "--timeout",
-            "2",
-        ],
-        &["status", "--api", "http://127.0.0.1:1"],
-        &["start", "--dir", "nowhere"],
-        &["verify", "--genesis", "nothing.json", "--proof", "x"],
+    let cases = [
+        "get key --api http://127.0.0.1:1 --timeout 2",
+        "status --api http://127.0.0.1:1",
+        "start --dir nowhere",
+        "verify --genesis nothing.json --proof x",
         #[cfg(feature = "lab")]
-        &["bench", "--mode", "U"],
-        &["archive", "kept", "--dir", "nowhere"],
+        "bench --mode U",
+        "archive kept --dir nowhere",
     ];
     for words in cases {
         let output = place.run(words);
@@ -168,7 +156,7 @@ fn the_folder_of_a_whole_ledger_is_called_that_in_words_that_can_be_typed() {
 #[test]
 fn a_founder_file_reads_the_same_however_it_was_saved() {
     let place = Place::new();
-    let made = place.run(&["key", "generate", "--dir", "alpha"]);
+    let made = place.run("key generate --dir alpha");
     let text = out(&made).to_owned();
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let forms = [
@@ -205,7 +193,7 @@ fn a_founder_file_reads_the_same_however_it_was_saved() {
         ),
     ] {
         place.write("alpha.json", bytes);
-        let refused = place.run(&["init", "--founder", "alpha.json"]);
+        let refused = place.run("init --founder alpha.json");
         assert_eq!(code(&refused), 1);
         assert!(err(&refused).contains(said), "{}", err(&refused));
     }
@@ -227,7 +215,7 @@ fn founders_make_keys_apart_and_join_their_public_files() {
     let place = Place::new();
     let mut files = Vec::new();
     for name in ["alpha", "beta", "gamma", "delta"] {
-        let output = place.run(&["key", "generate", "--dir", name]);
+        let output = place.run(&format!("key generate --dir {name}"));
         assert_eq!(code(&output), 0, "{}", err(&output));
         let founder = json(&output);
         assert_eq!(founder["name"], name);
@@ -238,9 +226,9 @@ fn founders_make_keys_apart_and_join_their_public_files() {
         let file = format!("{name}.json");
         place.write(&file, &output.stdout);
         files.push(file);
-        let shown = place.run(&["key", "show", "--dir", name]);
+        let shown = place.run(&format!("key show --dir {name}"));
         assert_eq!(json(&shown)["identity"], founder["identity"]);
-        let again = place.run(&["key", "generate", "--dir", name]);
+        let again = place.run(&format!("key generate --dir {name}"));
         assert_eq!(code(&again), 0, "{}", err(&again));
         assert_eq!(json(&again)["identity"], founder["identity"], "made once");
     }
@@ -259,7 +247,7 @@ fn founders_make_keys_apart_and_join_their_public_files() {
 #[test]
 fn a_test_ledger_has_folders_that_check_out() {
     let place = Place::new();
-    let made = place.run(&["init", "--members", "4", "--dir", "ledger", "-o", "json"]);
+    let made = place.run("init --members 4 --dir ledger -o json");
     assert_eq!(code(&made), 0, "{}", err(&made));
     let chain = json(&made)["chain"].clone();
     for number in 0..4 {
@@ -272,20 +260,20 @@ fn a_test_ledger_has_folders_that_check_out() {
             .replace("_least_ms = 300", "_least_ms = 60000");
         assert_ne!(calm, text, "it has the usual timeouts");
         fs::write(&settings, calm).expect("written");
-        let checked = place.run(&["config", "check", "--dir", &dir, "-o", "json"]);
+        let checked = place.run(&format!("config check --dir {dir} -o json"));
         assert_eq!(json(&checked)["chain"], chain);
     }
     let key = place.path("ledger/member-0/consensus.key");
     let secret = fs::read(&key).expect("is there");
     fs::write(&key, "of another program").expect("ours");
-    let refused = place.run(&["config", "check", "--dir", "ledger/member-0"]);
+    let refused = place.run("config check --dir ledger/member-0");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains("consensus.key is not a valid key file"));
     fs::write(&key, secret).expect("ours");
-    let printed = place.run(&["config", "print"]);
+    let printed = place.run("config print");
     assert!(out(&printed).contains("listen_api"));
     place.write("ledger/member-0/member.toml", "colour = 1\n");
-    let refused = place.run(&["config", "check", "--dir", "ledger/member-0"]);
+    let refused = place.run("config check --dir ledger/member-0");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains("colour"), "{}", err(&refused));
 }
@@ -293,7 +281,7 @@ fn a_test_ledger_has_folders_that_check_out() {
 #[test]
 fn a_proof_file_that_is_none_is_4_and_named() {
     let place = Place::new();
-    place.run(&["init", "--members", "1", "--dir", "ledger"]);
+    place.run("init --members 1 --dir ledger");
     let genesis = "ledger/genesis.json";
     for text in [
         "",
@@ -302,16 +290,8 @@ fn a_proof_file_that_is_none_is_4_and_named() {
         "\u{0}",
     ] {
         place.write("x.proof", text);
-        let words = [
-            "verify",
-            "--genesis",
-            genesis,
-            "--proof",
-            "x.proof",
-            "-o",
-            "json",
-        ];
-        let output = place.run(&words);
+        let line = format!("verify --genesis {genesis} --proof x.proof -o json");
+        let output = place.run(&line);
         assert_eq!(code(&output), 4, "{text:?}: {}", err(&output));
         let report = json(&output);
         assert_eq!(report["ok"], false);
@@ -322,7 +302,7 @@ fn a_proof_file_that_is_none_is_4_and_named() {
 #[test]
 fn a_closed_output_does_not_change_the_exit_code() {
     let place = Place::new();
-    place.run(&["init", "--members", "1", "--dir", "ledger"]);
+    place.run("init --members 1 --dir ledger");
     place.write("x.proof", "{}");
 
     for (line, expected) in [
@@ -341,8 +321,8 @@ fn a_closed_output_does_not_change_the_exit_code() {
 #[test]
 fn a_write_is_not_sent_if_its_proof_has_no_directory() {
     let place = Place::new();
-    let words = ["submit", "--proof", "missing/x.proof", "put", "k", "v"];
-    let output = place.run(&words);
+    let line = "submit --proof missing/x.proof put k v";
+    let output = place.run(line);
     assert_eq!(code(&output), 1);
     let said = err(&output);
     assert!(said.contains("not a directory, so nothing was"), "{said}");
@@ -391,7 +371,10 @@ fn lists_of_any_system_are_submitted(place: &Place) {
     for (file, end) in [("feeds", "\n"), ("returns", "\r"), ("both", "\r\n")] {
         let lines = ["# orders", &format!("put {file} paid")].join(end);
         place.feed("--dir ledger submit -", &lines);
-        assert_eq!(out(&place.run(&["get", file, "--dir", "ledger"])), "paid\n");
+        assert_eq!(
+            out(&place.run(&format!("get {file} --dir ledger"))),
+            "paid\n"
+        );
     }
 }
 
@@ -408,7 +391,7 @@ fn a_list_is_submitted_despite_a_closed_output(place: &Place) {
     let status = submit.stdin(given).stdout(writer).status();
     assert!(status.expect("it runs").success());
 
-    let listed = place.run(&["history", "unread", "--dir", "ledger", "-o", "csv"]);
+    let listed = place.run("history unread --dir ledger -o csv");
     let rows = out(&listed).lines().skip(1).count();
     assert_eq!(rows, lines.len(), "{}", err(&listed));
 }
@@ -417,34 +400,19 @@ fn a_list_is_submitted_despite_a_closed_output(place: &Place) {
 fn a_ledger_takes_proves_and_tells_what_was_put() {
     let place = &Place::new();
     let _dev = Dev::start(place, "--members 4 --observers 1 --seconds 900");
-    let ask = |words: &[&str]| place.run(&[&["--dir", "ledger", "-o", "json"], words].concat());
-    let put = ask(&[
-        "submit",
-        "--id",
-        "one",
-        "--proof",
-        "put.proof",
-        "put",
-        "key",
-        "value",
-    ]);
+    let ask = |line: &str| place.run(&format!("--dir ledger -o json {line}"));
+    let put = ask("submit --id one --proof put.proof put key value");
     assert_eq!(code(&put), 0, "{}", err(&put));
     assert_eq!(json(&put)["persistence"], "durable");
-    let again = ask(&["submit", "--id", "one", "put", "key", "value"]);
+    let again = ask("submit --id one put key value");
     for field in ["sequence", "height", "index"] {
         assert_eq!(json(&again)[field], json(&put)[field], "executed once");
     }
-    assert_eq!(
-        code(&ask(&["submit", "--id", "one", "put", "key", "other"])),
-        1
-    );
-    assert_eq!(
-        out(&place.run(&["get", "key", "--dir", "ledger"])),
-        "value\n"
-    );
-    let got = ask(&["get", "key", "--certified", "--proof", "get.proof"]);
+    assert_eq!(code(&ask("submit --id one put key other")), 1);
+    assert_eq!(out(&place.run("get key --dir ledger")), "value\n");
+    let got = ask("get key --certified --proof get.proof");
     assert_eq!(json(&got)["certified"], true);
-    let absent = ask(&["get", "none", "--certified"]);
+    let absent = ask("get none --certified");
     assert_eq!(code(&absent), 1);
     assert_eq!(json(&absent)["value"], Value::Null);
     for file in ["put.proof", "get.proof"] {
@@ -457,18 +425,21 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
         ];
         assert_eq!(code(&place.run(&words)), 0, "{file}");
     }
-    let tail = ask(&["tail", "--from", "0"]);
+    let tail = ask("tail --from 0");
     let first = out(&tail);
     let first: Value = serde_json::from_str(first.lines().next().expect("a line")).expect("JSON");
     assert_eq!(first["sequence"], 0);
     assert_eq!(first["client_sequence"], json(&put)["sequence"]);
     lists_of_any_system_are_submitted(place);
-    let later = ask(&["tail", "--from", "99"]);
+    let later = ask("tail --from 99");
     let note = "sequence number 99 does not exist yet. Add --follow to wait for it";
     assert!(later.stdout.is_empty() && err(&later).contains(note));
     let height = json(&put)["height"].to_string();
-    assert_eq!(json(&ask(&["block", &height]))["kind"], "transactions");
-    let status = json(&ask(&["status"]));
+    assert_eq!(
+        json(&ask(&format!("block {height}")))["kind"],
+        "transactions"
+    );
+    let status = json(&ask("status"));
     assert_eq!(
         (&status["quorum"], &status["faults_tolerated"]),
         (&3.into(), &1.into())
@@ -483,7 +454,7 @@ fn bench_makes_concurrent_transfers_without_a_conflict() {
     let place = Place::new();
     let members = consortium_testing::members();
     let line = format!("bench --transfers --members {members} --seconds 0.2 -o json");
-    let report = json(&place.run(&Vec::from_iter(line.split(' '))));
+    let report = json(&place.run(&line));
 
     let number = |place| report.pointer(place).and_then(Value::as_f64).expect(place);
     for none in [
@@ -534,7 +505,7 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     }
     assert!(ours["baseline"]["ratios"]["latency_p50"].is_f64(), "{ours}");
 
-    let other = place.run(&["bench", "--baseline", "/usr/bin/true"]);
+    let other = place.run("bench --baseline /usr/bin/true");
     assert_eq!((code(&other), out(&other)), (2, ""));
     assert!(err(&other).contains("'/usr/bin/true' cannot create a ledger"));
 }
@@ -590,14 +561,14 @@ fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process(pl
         walked["view"]["committee"].as_array().map(Vec::len),
         Some(4)
     );
-    let status = json(&place.run(&["status", "--dir", "ledger", "-o", "json"]));
+    let status = json(&place.run("status --dir ledger -o json"));
     let members = status["members"].as_array().expect("a list");
     let watching = members.iter().filter(|row| row["role"] == "observer");
     assert_eq!((members.len(), watching.count()), (5, 1));
 
     if cfg!(feature = "lab") {
         let line = "bench --dir ledger --seconds 1 --clients 4 -o json";
-        let figures = json(&place.run(&line.split(' ').collect::<Vec<_>>()));
+        let figures = json(&place.run(line));
         for field in ["fsyncs_per_second", "log_bytes_per_tx"] {
             assert!(figures[field].as_f64().expect(field) > 0.0, "{figures}");
         }
@@ -605,7 +576,7 @@ fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process(pl
 
     signal("KILL", Dev::members(place)[3]);
     let is_noted = (0..100).any(|_| {
-        place.run(&["status", "--dir", "ledger"]);
+        place.run("status --dir ledger");
         cluster()["members"][3]["pid"].is_null()
     });
     assert!(is_noted, "{}", cluster());

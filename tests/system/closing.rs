@@ -9,10 +9,6 @@ use serde_json::{Value, json};
 use crate::forgetting::{holding, lose};
 use crate::support::{Dev, Place, with_changed};
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 fn offline(command: &str, archive: &str) -> String {
     format!("{command} --archive {archive} --genesis ledger/genesis.json")
 }
@@ -23,18 +19,18 @@ fn column(page: &Value, items: &str, field: &str) -> Value {
 }
 
 fn warnings(place: &Place, member: usize) -> String {
-    let status = place.json(&words(&format!("status --dir ledger/member-{member}")));
+    let status = place.json(&format!("status --dir ledger/member-{member}"));
     status["members"][0]["warnings"].to_string()
 }
 
 #[test]
 fn each_member_makes_its_own_copy_and_serves_it() {
     let place = &Place::new();
-    place.found(&["--members", "4"]);
+    place.found("--members 4");
     let members = (0..4).map(|number| place.start(&format!("ledger/member-{number}")));
     let members: Vec<_> = members.collect();
     let at = |member: usize, line: &str| format!("{line} --dir ledger/member-{member}");
-    let run = |member: usize, line: &str| place.json(&words(&at(member, line)));
+    let run = |member: usize, line: &str| place.json(&at(member, line));
     let level = || {
         let height = |member| run(member, "space show")["height"].as_u64();
         let newest = (0..4).map(height).max().flatten();
@@ -120,10 +116,7 @@ fn each_member_makes_its_own_copy_and_serves_it() {
                 0,
                 "is being repaired",
             );
-            assert_eq!(
-                place.json(&words(&offline("verify", "zero")))["closed_books"],
-                1
-            );
+            assert_eq!(place.json(&offline("verify", "zero"))["closed_books"], 1);
         },
     );
 
@@ -144,17 +137,17 @@ fn each_member_makes_its_own_copy_and_serves_it() {
     // A listing that leaves out the closed keys fails in every format, unless that is asked for.
     for format in ["table", "json", "csv"] {
         let list = format!("list i/ -o {format} --dir ledger/member-2");
-        place.fails(&words(&list), 1, "incomplete: closed");
+        place.fails(&list, 1, "incomplete: closed");
     }
-    let export = place.done(&words("list i/ -o csv --partial --dir ledger/member-2"));
+    let export = place.done("list i/ -o csv --partial --dir ledger/member-2");
     assert!(export.contains(r#""i/26/","#), "{export}");
     let around = run(2, "list i/ --partial");
     assert_eq!(around["partial"], true);
     assert_eq!(column(&around, "entries", "key"), json!(["i/25", "i/27"]));
     assert_eq!(column(&around, "closed", "prefix"), json!(["i/26/"]));
-    let verify_history = words("verify --genesis ledger/genesis.json --proof history");
+    let verify_history = "verify --genesis ledger/genesis.json --proof history";
     run(2, "history --prefix i/ --proof history --partial");
-    let said = place.done(&verify_history);
+    let said = place.done(verify_history);
     assert!(
         said.contains(r#"not complete: it leaves out the closed keys under "i/26/""#),
         "{said}"
@@ -171,7 +164,7 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         "--dir ledger/member-1".into(),
         format!("--api {apis} --genesis ledger/genesis.json"),
     ] {
-        let read = |line: &str| place.json(&words(&format!("{line} {source}")));
+        let read = |line: &str| place.json(&format!("{line} {source}"));
         assert_eq!(read("get i/26/1")["value"], "paid");
         assert_eq!(
             column(&read("history i/26/1"), "entries", "value"),
@@ -185,7 +178,7 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         // The long values need a second page.
         let history = read("history --prefix i/ --proof history");
         assert_eq!(history["entries"].as_array().map(Vec::len), Some(16));
-        let proved = &place.json(&verify_history)["proof"]["pages"];
+        let proved = &place.json(verify_history)["proof"]["pages"];
         assert_eq!(proved["complete"], true);
         assert_eq!(proved["answers"][0]["entries"], history["entries"]);
     }
@@ -201,15 +194,15 @@ fn each_member_makes_its_own_copy_and_serves_it() {
 
     // An archive of the blocks can be read across the closed prefix if it has the book too.
     run(0, "archive zero");
-    let replayed = place.json(&words(&offline("list i/", "zero")));
+    let replayed = place.json(&offline("list i/", "zero"));
     assert_eq!(replayed["entries"].as_array().map(Vec::len), Some(15));
-    place.done(&words(&offline("verify", "zero")));
+    place.done(&offline("verify", "zero"));
 
     drop(members);
     for (prefix, archive, versions) in [("i/", "zero", 16), ("i/26/", "late", 14)] {
         let command = format!("history --prefix {prefix} --proof history");
-        place.done(&words(&offline(&command, archive)));
-        let said = place.done(&verify_history);
+        place.done(&offline(&command, archive));
+        let said = place.done(verify_history);
         let count = format!("had the {versions} retained versions");
         assert!(
             said.contains(&count) && said.contains("None is left out."),
@@ -217,12 +210,12 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         );
     }
     assert_eq!(
-        place.done(&words(&offline("get i/26/1 --proof p", "late"))),
+        place.done(&offline("get i/26/1 --proof p", "late")),
         "paid\n"
     );
-    let verify = words("verify --genesis ledger/genesis.json --proof p");
+    let verify = "verify --genesis ledger/genesis.json --proof p";
     assert_eq!(
-        place.json(&verify)["proof"]["page"]["entries"][0]["value"],
+        place.json(verify)["proof"]["page"]["entries"][0]["value"],
         "paid"
     );
     place.says(
@@ -230,15 +223,15 @@ fn each_member_makes_its_own_copy_and_serves_it() {
         1,
         "absent: is proved absent",
     );
-    assert_eq!(place.json(&verify)["proof"]["state"]["key"], "i/26/never");
+    assert_eq!(place.json(verify)["proof"]["state"]["key"], "i/26/never");
 }
 
 #[test]
 fn closed_values_can_be_decrypted_and_erased() {
     let place = &Place::new();
-    let _dev = Dev::start(place, &["--members", "2"]);
-    let run = |line: &str| place.json(&words(&format!("{line} --dir ledger")));
-    let read = |line: &str| place.done(&words(&offline(line, "books")));
+    let _dev = Dev::start(place, "--members 2");
+    let run = |line: &str| place.json(&format!("{line} --dir ledger"));
+    let read = |line: &str| place.done(&offline(line, "books"));
 
     let space = "_private/member-0/deals/";
     run(&format!(
@@ -306,10 +299,10 @@ fn closed_values_can_be_decrypted_and_erased() {
     ] {
         let value = format!("{name}-Example");
         assert_eq!(holding(&place.path("books"), value.as_bytes()).len(), 1);
-        place.done(&words(&format!(
+        place.done(&format!(
             "forget p/{name} --as member-0 --dir ledger/member-0"
-        )));
-        place.done(&words(&command));
+        ));
+        place.done(&command);
         assert_eq!(holding(&place.path("books"), value.as_bytes()).len(), 0);
         place.says(&offline(&format!("get p/{name}"), "books"), 1, "forgotten");
     }
@@ -319,9 +312,9 @@ fn closed_values_can_be_decrypted_and_erased() {
 #[test]
 fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
     let place = &Place::new();
-    let _dev = Dev::start(place, &["--names", "alice,bob"]);
+    let _dev = Dev::start(place, "--names alice,bob");
     let at = |member: &str, line: &str| format!("{line} --dir ledger/{member}");
-    let run = |member: &str, line: &str| place.json(&words(&at(member, line)));
+    let run = |member: &str, line: &str| place.json(&at(member, line));
 
     let rulebook = "edition = 2\n[spaces.bills]\nowner = 'alice'\nwriters = ['bob']\n\
                     key = '{order}/{number}'\nfields = { order = 'text', number = 'integer' }\n";
@@ -351,9 +344,9 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
 #[test]
 fn partners_see_the_effect_and_can_decline_cancel_or_vote() {
     let place = &Place::new();
-    let _dev = Dev::start(place, &["--names", "alice,bob"]);
+    let _dev = Dev::start(place, "--names alice,bob");
     let at = |member: &str, line: &str| format!("{line} --dir ledger/{member}");
-    let run = |member: &str, line: &str| place.json(&words(&at(member, line)));
+    let run = |member: &str, line: &str| place.json(&at(member, line));
     let says = |member: &str, line: &str, status, why| {
         place.says(&at(member, line), status, why);
     };

@@ -10,15 +10,9 @@ use crate::support::{Place, assert_error, code, err, with_changed};
 /// Creates the member `alice`, with timeouts that a busy machine meets.
 fn founded() -> Place {
     let place = Place::new();
-    let public = place.done(&["key", "generate", "--dir", "alice"]);
+    let public = place.done("key generate --dir alice");
     place.write("alice.json", public);
-    place.done(&[
-        "init",
-        "--founder",
-        "alice.json",
-        "--out",
-        "alice/genesis.json",
-    ]);
+    place.done("init --founder alice.json --out alice/genesis.json");
     let path = place.path("alice/member.toml");
     let mut settings = fs::read(&path).expect("settings");
     set(&mut settings, "progress_timeout_first_ms", "60000");
@@ -62,7 +56,7 @@ fn config_check_rejects_the_settings_that_start_rejects() {
         );
     }
     assert_both_reject(&place, &["--genesis", "absent.json"], "absent.json");
-    place.done(&["config", "check", "--dir", "alice"]);
+    place.done("config check --dir alice");
     assert!(!place.path("alice/data").exists());
 }
 
@@ -70,11 +64,11 @@ fn config_check_rejects_the_settings_that_start_rejects() {
 fn config_check_accepts_a_running_member_and_rejects_data_that_does_not_fit() {
     let place = founded();
     let member = place.start("alice");
-    place.done(&["space", "create", "a/", "--writers=alice", "--dir=alice"]);
-    place.done(&["config", "check", "--dir", "alice"]);
+    place.done("space create a/ --writers=alice --dir=alice");
+    place.done("config check --dir alice");
     assert_eq!(member.end("INT"), Some(0));
 
-    place.done(&["init", "--founder", "alice.json", "--name", "other"]);
+    place.done("init --founder alice.json --name other");
     assert_both_reject(&place, &["--genesis", "genesis.json"], "contains chain");
     with_changed(
         &place.path("alice/data/STORE"),
@@ -96,7 +90,7 @@ fn config_check_accepts_a_running_member_and_rejects_data_that_does_not_fit() {
 fn a_variable_without_its_command_is_never_ignored_in_silence() {
     let place = founded();
     let run = |line: &str, variables: &[(&str, &str)]| {
-        let mut command = place.program(&["--dir", "alice", "-o", "json"]);
+        let mut command = place.program("--dir alice -o json");
         command
             .args(line.split(' '))
             .envs(variables.iter().copied());
@@ -109,7 +103,7 @@ fn a_variable_without_its_command_is_never_ignored_in_silence() {
     assert!(notes.contains("CONSORTIUM_TABLES is ignored"), "{notes}");
 
     let readers = ("CONSORTIUM_FOR", "bob");
-    let mut add = place.program(&["token", "add", "a", "--may=read", "--dir=alice"]);
+    let mut add = place.program("token add a --may=read --dir=alice");
     let refused = add.envs([readers]).output().expect("the program runs");
     assert_error(
         &err(&refused),

@@ -32,7 +32,7 @@ struct Bank {
 
 impl Bank {
     fn done(&self, line: &str) -> String {
-        self.place.done(&Vec::from_iter(line.split(' ')))
+        self.place.done(line)
     }
 
     fn restart(&mut self) {

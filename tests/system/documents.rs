@@ -23,7 +23,7 @@ impl Ledger {
     /// Returns the exit code of `verify` for a file and the proof `p`, and its report.
     fn verify(&self, file: &str) -> (i32, Value) {
         let line = format!("verify --genesis ledger/genesis.json --proof p --file {file} -o json");
-        let output = self.place.run(&Vec::from_iter(line.split(' ')));
+        let output = self.place.run(&line);
         let report = serde_json::from_slice(&output.stdout);
         let report = report.unwrap_or_else(|_| panic!("{}", err(&output)));
         (code(&output), report)
@@ -75,7 +75,7 @@ fn a_document_in_every_kind_of_space_is_fetched_proved_and_erased() {
     // The advice for a wrong document concerns that file, although --dir names a member.
     let line =
         "verify --genesis ledger/genesis.json --dir ledger/alice --proof p --file forged.pdf";
-    let said = err(&ledger.place.run(&Vec::from_iter(line.split(' '))));
+    let said = err(&ledger.place.run(line));
     assert!(said.contains("next: do not rely on this file"), "{said}");
 
     for proof in [
@@ -191,7 +191,7 @@ fn a_document_of_several_pieces_comes_back_from_object_stores() {
     for store in [Store::s3(), azure.flatten()].into_iter().flatten() {
         for line in ["file put 17 scan", "file get 17 --out copy"] {
             let line = format!("{line} --store {} --dir ledger", store.url);
-            let mut command = ledger.place.program(&Vec::from_iter(line.split(' ')));
+            let mut command = ledger.place.program(&line);
             let output = command
                 .envs(store.settings.clone())
                 .output()
@@ -262,8 +262,8 @@ impl Ledger {
 
     /// Returns all that a successful command says on standard error.
     fn notes(&self, line: &str) -> String {
-        let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
-        let output = self.place.run(&words);
+        let line = format!("{line} --dir ledger");
+        let output = self.place.run(&line);
         assert_eq!(code(&output), 0, "{line}: {}", err(&output));
         err(&output)
     }
@@ -373,7 +373,7 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     let (ledger, log) = with_rulebook("alice", &rulebook);
     let place = &ledger.place;
     let stored_bytes = || {
-        let usage = place.json(&["quota", "--dir", "ledger"]);
+        let usage = place.json("quota --dir ledger");
         let mut resources = usage["resources"].as_array().expect("a list").iter();
         let stored = resources.find(|row| row["resource"] == "stored_bytes");
         stored
@@ -451,10 +451,10 @@ fn documents_are_in_the_rulebook_in_quotas_in_archives_in_books_and_in_a_success
     let erased = ledger.json(&format!("{erase} --archive books"));
     assert_eq!(erased["erased_pieces"], 3);
 
-    place.done(&["archive", "books", "--dir", "ledger/alice"]);
+    place.done("archive books --dir ledger/alice");
     ledger.gives("packs/2027/1 --archive books", &log);
     let restore = "restore --genesis ledger/genesis.json --archive books --dir new";
-    place.done(&Vec::from_iter(restore.split(' ')));
+    place.done(restore);
     let _successor = place.start("new");
     let get = Vec::from_iter("file get packs/2027/1 --out copy --dir new".split(' '));
     place.until("the document", || {
@@ -588,8 +588,8 @@ scan = { type = 'document', readers = ['seller', 'buyer'], erasable = true }
 fn an_interrupted_write_is_finished_by_repeating_it(ledger: &Ledger, log: &str) {
     let place = &ledger.place;
     let succeeds = |line: &str| {
-        let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
-        (code(&place.run(&words)) == 0).then_some(())
+        let line = format!("{line} --dir ledger");
+        (code(&place.run(&line)) == 0).then_some(())
     };
     let put = r#"submit put invoices/3 {"seller":"alice","buyer":"bob"} --id third"#;
     let put = format!("{put} --attach scan=log --store files --as alice");
@@ -601,7 +601,7 @@ fn an_interrupted_write_is_finished_by_repeating_it(ledger: &Ledger, log: &str) 
         "{put} --dir ledger --genesis ledger/genesis.json --api {} --no-discovery",
         losing.url()
     );
-    assert_ne!(code(&place.run(&Vec::from_iter(first.split(' ')))), 0);
+    assert_ne!(code(&place.run(&first)), 0);
     assert_eq!(succeeds("get invoices/3"), None);
 
     ledger.done(&put);

@@ -66,26 +66,26 @@ fn proves_and_survives(flags: &str) {
 /// The walk of the README. Every answer names one chance, or none does.
 fn first_write_is_proved(flags: &str) {
     let place = Place::new();
-    let dev = Dev::with_members(&place, MEMBERS, &words(flags));
+    let dev = Dev::with_members(&place, MEMBERS, flags);
     let put = json!({"id": "order-17", "operation": {"put": {"key": "greeting", "value": "hi"}}});
     let (status, posted) = place.post("ledger/member-0", &put);
     assert_eq!(status, 200, "{posted}");
-    let submitted = place.json(&words("--dir ledger submit --proof p put greeting again"));
+    let submitted = place.json("--dir ledger submit --proof p put greeting again");
     let got = place.until("the new value", || {
-        let got = place.json(&words("--dir ledger get --certified greeting"));
+        let got = place.json("--dir ledger get --certified greeting");
         (got["value"] == "again").then_some(got)
     });
     let status = place.until("the group lets the write through", || {
-        let status = place.json(&words("--dir ledger status"));
+        let status = place.json("--dir ledger status");
         let passed = status["members"][0]["group_height"].as_u64();
         (passed >= submitted["height"].as_u64()).then_some(status)
     });
-    let views = place.json(&words(&format!("{VERIFY} --dir ledger --views")));
+    let views = place.json(&format!("{VERIFY} --dir ledger --views"));
     assert_eq!(dev.0.end("INT"), Some(0));
 
     let verify = format!("{VERIFY} --proof p");
-    let verified = place.json(&words(&verify));
-    let folder = place.json(&words(&format!("{VERIFY} --dir ledger/member-0")));
+    let verified = place.json(&verify);
+    let folder = place.json(&format!("{VERIFY} --dir ledger/member-0"));
     let text = place.read("p");
     let proof: Value = serde_json::from_str(&text).expect("JSON");
     let is_chance = flags.contains("snowball");
@@ -103,7 +103,7 @@ fn first_write_is_proved(flags: &str) {
         "\"height\": "
     };
     place.write("p", text.replace(field, &format!("{field}1")));
-    assert_eq!(code(&place.run(&words(&verify))), 4, "a changed proof");
+    assert_eq!(code(&place.run(&verify)), 4, "a changed proof");
 }
 
 /// Kills members one after another and then all at once, under load.
@@ -162,7 +162,7 @@ fn finished_rounds_of_several_views_are_checked_in_a_folder() {
     });
     let verdict = judge(&mut members, &load.finish());
     assert!(verdict.violations.is_empty(), "{verdict:#?}");
-    let report = place.json(&words(&format!("{VERIFY} --dir ledger/member-0")));
+    let report = place.json(&format!("{VERIFY} --dir ledger/member-0"));
     assert!(report["finished_rounds"].as_u64() > Some(2), "{report}");
 }
 
@@ -187,7 +187,7 @@ fn a_bad_choice_is_refused_before_anything_is_made() {
             #[cfg(feature = "lab")]
             "bench",
         ] {
-            let (ended, talk) = place.ends(&words(&format!("{verb} {flags}")));
+            let (ended, talk) = place.ends(&format!("{verb} {flags}"));
             assert_eq!(ended, Some(2), "{verb} {flags}: {talk}");
             assert!(talk.contains(said), "{verb} {flags}: {talk}");
             assert!(!place.path("new").exists());
@@ -200,17 +200,15 @@ fn a_bad_choice_is_refused_before_anything_is_made() {
 fn an_engine_is_refused_for_more_founders_than_it_serves() {
     let founders = " f.json".repeat(129);
     let init = format!("init --group-engine honeybadger --founder{founders}");
-    let (ended, talk) = Place::new().ends(&words(&init));
+    let (ended, talk) = Place::new().ends(&init);
     assert!(ended == Some(2) && talk.contains("128"), "{talk}");
 }
 
 #[test]
 fn a_ledger_keeps_its_engine_and_does_not_start_without_it() {
     let place = Place::new();
-    place.done(&words(
-        "dev --no-start --members 4 --dir old --group-engine snowball",
-    ));
-    let (ended, talk) = place.ends(&words("dev --dir old --group-engine certified"));
+    place.done("dev --no-start --members 4 --dir old --group-engine snowball");
+    let (ended, talk) = place.ends("dev --dir old --group-engine certified");
     assert!(
         ended == Some(2) && talk.contains("created with snowball"),
         "{talk}"
@@ -224,13 +222,13 @@ fn a_ledger_keeps_its_engine_and_does_not_start_without_it() {
     let path = place.path("old/member-0/genesis.json");
     let text = fs::read_to_string(&path).expect("is there");
     fs::write(path, text.replace("snowball", lacking)).expect("written");
-    let (ended, talk) = place.ends(&words("start --dir old/member-0"));
+    let (ended, talk) = place.ends("start --dir old/member-0");
     assert!(ended == Some(1) && talk.contains(said), "{talk}");
 }
 
 #[test]
 fn every_group_engine_says_what_it_needs_gives_and_costs() {
-    let listed = Place::new().json(&["engines"]);
+    let listed = Place::new().json("engines");
     let engines = listed["engines"].as_array().expect("a list").iter();
     for engine in engines.filter(|engine| engine["name"] != "mod-smart") {
         for field in ["needs", "gives", "costs", "consistency"] {
@@ -242,10 +240,10 @@ fn every_group_engine_says_what_it_needs_gives_and_costs() {
 #[test]
 fn the_lab_compares_as_json_csv_and_picture() {
     let place = Place::new();
-    let report = place.json(&words(
+    let report = place.json(
         "lab engines --members 4,7 --loss 0,20 --blocks 3 --csv c --svg s \
          --group-engine quorum-broadcast snowball:k=20,alpha=15",
-    ));
+    );
     let messages = |row: usize| report["engines"][row]["messages"].as_f64().expect("a mean");
     assert!(messages(2) > 2.0 * messages(0), "{report}");
     let read = |name| place.read(name);
@@ -253,20 +251,14 @@ fn the_lab_compares_as_json_csv_and_picture() {
     assert!(read("c").contains("\n\"snowball:k=20,alpha=15\",7,20,"));
     assert!(read("s").contains("quorum-broadcast") && !read("s").contains("NaN"));
     // One point, and most of its figures are zero.
-    place.done(&words(
-        "lab engines --members 1 --loss 0 --group-engine certified --svg s",
-    ));
+    place.done("lab engines --members 1 --loss 0 --group-engine certified --svg s");
 
-    let report = place.json(&words("lab snowball --members 100 --decisions 100"));
+    let report = place.json("lab snowball --members 100 --decisions 100");
     let first = &report["experiments"][0];
     assert!(
         first["decisions"].as_u64() >= Some(100) && first["wrong"] == 0,
         "{first}"
     );
-    let refused = place.run(&words("lab snowball --parameters beta=0"));
+    let refused = place.run("lab snowball --parameters beta=0");
     assert_eq!(code(&refused), 2, "{}", err(&refused));
-}
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
 }

@@ -12,7 +12,7 @@ use consortium::node::archive_entries;
 use serde_json::{Value, json};
 
 use crate::forgetting::holding;
-use crate::support::{Dev, Place, apis, assert_error, code, err};
+use crate::support::{Dev, Place, apis, code, err};
 
 /// A space, with the word that marks its values.
 struct Space {
@@ -73,16 +73,12 @@ impl Space {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
-    line.split_whitespace().collect()
-}
-
 fn run(place: &Place, line: &str) -> String {
-    place.done(&words(&format!("{line} --dir ledger")))
+    place.done(&format!("{line} --dir ledger"))
 }
 
 fn settle(place: &Place) {
-    place.agree(&["--dir", "ledger"], consortium_testing::members());
+    place.agree("--dir ledger", consortium_testing::members());
 }
 
 /// Returns the entries of a client with the first member's key.
@@ -121,9 +117,7 @@ async fn next(follower: &mut Follower) -> (Bytes, Content) {
 async fn verified(place: &Place, entries: &Entries, key: &str) -> String {
     let proof = entries.prove(key).await.expect("a proof");
     place.write("entry.proof", proof.file);
-    place.done(&words(
-        "verify --genesis ledger/genesis.json --proof entry.proof",
-    ))
+    place.done("verify --genesis ledger/genesis.json --proof entry.proof")
 }
 
 /// Leaves the value 2 under the key 1, deletes the key 2, and forgets the key 3 if the space allows
@@ -235,8 +229,8 @@ fn a_digest_that_cannot_be_revealed_is_reported(place: &Place) {
     let key = SPACES[3].key(1);
     for command in ["list", "history"] {
         let line = format!("{command} {key} --reveal --dir ledger");
-        place.fails(&words(&format!("{line} -o csv")), 1, "incomplete: private");
-        let page = place.json(&words(&format!("{line} --partial")));
+        place.fails(&format!("{line} -o csv"), 1, "incomplete: private");
+        let page = place.json(&format!("{line} --partial"));
         assert_eq!(page["unreadable"][0]["key"], key, "{page}");
     }
 }
@@ -247,9 +241,11 @@ fn a_listing_does_not_send_a_hidden_name_as_its_start(place: &Place) {
     let shown = run(place, &format!("list {} {options}", space.prefix));
     assert!(shown.contains("hush-value-2"), "{shown}");
 
-    let output = place.run(&words(&format!("list _private/ {options} --dir ledger")));
-    assert_eq!(code(&output), 1);
-    assert_error(&err(&output), "hidden_name");
+    place.fails(
+        &format!("list _private/ {options} --dir ledger"),
+        1,
+        "hidden_name",
+    );
 }
 
 fn advice_fits_an_archive(place: &Place) {
@@ -257,16 +253,14 @@ fn advice_fits_an_archive(place: &Place) {
         ("get people/typo", "absent: recent enough"),
         ("get plain/1", "not_archived: only closed books"),
     ] {
-        let output = place.run(&words(&format!("{line} --archive books --dir ledger")));
-        assert_eq!(code(&output), 1);
-        assert_error(&err(&output), advice);
+        place.fails(&format!("{line} --archive books --dir ledger"), 1, advice);
     }
 }
 
 #[test]
 fn the_help_warns_that_removing_a_forgettable_space_erases_it() {
-    let help = Place::new().done(&words("space remove --help"));
-    let help = words(&help).join(" ");
+    let help = Place::new().done("space remove --help");
+    let help = Vec::from_iter(help.split_whitespace()).join(" ");
     assert!(help.contains("always loses its records"), "{help}");
 }
 
@@ -320,13 +314,10 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
     for key in [SPACES[1].key(2), SPACES[3].key(2), SPACES[4].key(2)] {
         let history = format!("history {key} --reveal --as member-0 --dir ledger/member-0");
         place.until("the values at the first member", || {
-            place
-                .done(&words(&history))
-                .contains("-value-3")
-                .then_some(())
+            place.done(&history).contains("-value-3").then_some(())
         });
     }
-    place.done(&words("archive archive --dir ledger/member-0"));
+    place.done("archive archive --dir ledger/member-0");
     let archived = &open("archive").await;
     for space in &SPACES {
         read_and_prove(place, archived, space).await;
@@ -367,7 +358,7 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
             "get people/1 --archive books",
             "list plain/ --archive archive",
         ] {
-            let shown = place.done(&words(&format!("{line} --dir {dir}")));
+            let shown = place.done(&format!("{line} --dir {dir}"));
             assert!(shown.contains("-value-2"), "{shown}");
         }
     }
@@ -375,7 +366,7 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
     // No member has the book, so a mistyped key cannot be told from a real one.
     let forgotten = entries.forget("people/1").await.expect("it is recorded");
     assert!(forgotten.is_key_unchecked);
-    let output = place.run(&words("forget people/typo --as member-0 --dir ledger"));
+    let output = place.run("forget people/typo --as member-0 --dir ledger");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert_eq!(code(&output), 0, "{}", err(&output));
     assert!(
@@ -388,21 +379,23 @@ async fn the_same_calls_work_in_every_kind_of_space_and_source() {
 #[test]
 fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
     let place = &Place::new();
-    place.found(&["--members", "1"]);
+    place.found("--members 1");
     let _member = place.start("ledger/member-0");
 
     let at_member = |line: &str| format!("{line} --dir ledger/member-0");
-    let done = |line: &str| place.done(&words(&at_member(line)));
+    let done = |line: &str| place.done(&at_member(line));
     done("space create people/ --forgettable --writers everybody");
     done("submit put people/1 Ada");
     place.give_archive("ledger/member-0", "books");
     done("space close people/ --archive books");
 
-    let sequence = || place.json(&words(&at_member("space show")))["sequence"].clone();
+    let sequence = || place.json(&at_member("space show"))["sequence"].clone();
     let before: Value = sequence();
-    let output = place.run(&words(&at_member("forget people/typo --as member-0")));
-    assert_eq!(code(&output), 1);
-    assert_error(&err(&output), "absent: has never had a value");
+    place.fails(
+        &at_member("forget people/typo --as member-0"),
+        1,
+        "absent: has never had a value",
+    );
     assert_eq!(sequence(), before);
 
     assert!(done("forget people/1 --as member-0").contains("done"));
@@ -411,7 +404,7 @@ fn a_mistyped_closed_key_is_not_forgotten_if_a_member_serves_its_book() {
 #[tokio::test(flavor = "multi_thread")]
 async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
     let place = &Place::new();
-    let _dev = Dev::with_members(place, 1, &["--format", "2"]);
+    let _dev = Dev::with_members(place, 1, "--format 2");
     let entries = &connect(place);
 
     let mut follower = entries.follow("", 0).expect("a follower").reveal();
@@ -446,7 +439,7 @@ async fn before_format_3_a_value_that_only_looks_hidden_is_a_value() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ledger_of_kv_has_entries_without_lists() {
     let place = &Place::new();
-    let _dev = Dev::with_members(place, 1, &["--application", "kv"]);
+    let _dev = Dev::with_members(place, 1, "--application kv");
     let entries = &connect(place);
 
     let value = json!({"paid": true});

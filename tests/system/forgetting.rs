@@ -18,7 +18,7 @@ use consortium::client::{Api, AskError, Client, ClientError};
 use serde_json::json;
 
 const SECRET: &str = "Ada Lovelace, 12 St James's Square";
-const OWNER: [&str; 4] = ["--dir", "ledger/member-0", "--as", "member-0"];
+const OWNER: &str = "--dir ledger/member-0 --as member-0";
 
 /// The files below `path` that hold `bytes`.
 pub(crate) fn holding(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
@@ -47,15 +47,16 @@ pub(crate) fn lose(ledger: &Path, bytes: &[u8], count: usize) {
     }
 }
 
-fn create(place: &Place, prefix: &str, more: &[&str]) {
-    let words = ["space", "create", prefix, "--writers", "everybody"];
-    place.done(&[&words[..], &["--forgettable"], more, &OWNER].concat());
+fn create(place: &Place, prefix: &str, more: &str) {
+    place.done(&format!(
+        "space create {prefix} --writers everybody --forgettable {more} {OWNER}"
+    ));
 }
 
 /// Waits until the member in `dir` gives `value` for `key`.
 fn gives(place: &Place, dir: &str, key: &str, value: &str) {
     place.until(&format!("{key} at {dir}"), || {
-        let got = place.run(&["get", key, "--dir", dir]);
+        let got = place.run(&format!("get {key} --dir {dir}"));
         (got.stdout == format!("{value}\n").as_bytes()).then_some(())
     });
 }
@@ -67,7 +68,7 @@ fn start(count: usize) -> Ledger {
     let names = (0..count).map(|number| format!("ledger/member-{number}"));
     let running = names.map(|name| (name.clone(), place.start(&name)));
     let running = running.collect();
-    create(&place, "people/", &[]);
+    create(&place, "people/", "");
     Ledger {
         place,
         running,
@@ -82,27 +83,28 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     ledger.done(&["submit", "put", "people/17", SECRET]);
     let found = |place: &Place, below: &str| holding(&place.path(below), SECRET.as_bytes());
     assert!(found(&ledger.place, "ledger").len() >= 2, "f + 1 hold it");
-    ledger.done(&["submit", "put", "people/18", "stays"]);
+    ledger.done("submit put people/18 stays");
     let back = ledger.place.start(away);
     ledger.running.push((away.into(), back));
     for (name, _) in &ledger.running {
         gives(&ledger.place, name, "people/17", SECRET);
     }
-    let get = ["get", "people/17", "--dir", "ledger/member-0"];
-    let proved = ledger.place.done(&[&get[..], &["--proof", "17"]].concat());
+    let get = "get people/17 --dir ledger/member-0";
+    let proved = ledger.place.done(&format!("{get} --proof 17"));
     assert_eq!(proved, format!("{SECRET}\n"));
-    let plain = ["space", "create", "k", "--writers", "everybody"];
-    ledger.place.done(&[&plain[..], &OWNER].concat());
+    ledger
+        .place
+        .done(&format!("space create k --writers everybody {OWNER}"));
     ledger.write(8);
     ledger.place.until("a checkpoint", || {
         let snapshots = ledger.place.path("ledger/member-0/data/snapshots");
         holding(&snapshots, b"people/17").pop()
     });
 
-    let archive = ["archive", "archive", "--dir", "ledger/member-0"];
+    let archive = "archive archive --dir ledger/member-0";
     let verify = ["verify", "--genesis", "ledger/genesis.json"];
     let verify = |more: [&'static str; 2]| [&verify[..], &more].concat();
-    ledger.place.done(&archive);
+    ledger.place.done(archive);
     assert_eq!(found(&ledger.place, "").len(), 5, "a file at each place");
     let file = found(&ledger.place, "archive").remove(0);
     let salt = fs::read(&file).expect("an object")[2 + "people/17".len()..][..32].to_vec();
@@ -118,17 +120,19 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
 
     // One member is away while it is forgotten, too.
     ledger.stop(away).kill();
-    let forget = ["forget", "people/17", "--dir", "ledger/member-0"];
-    ledger.place.refuses(&forget, "denied: owner");
-    ledger.place.done(&[&forget[..2], &OWNER].concat());
+
+    ledger
+        .place
+        .refuses("forget people/17 --dir ledger/member-0", "denied: owner");
+    ledger.place.done(&format!("forget people/17 {OWNER}"));
     let back = ledger.place.start(away);
     ledger.running.push((away.into(), back));
     let place = &ledger.place;
     place.until("erasure", || {
         found(place, "ledger").is_empty().then_some(())
     });
-    place.refuses(&get, "forgotten");
-    place.done(&archive);
+    place.refuses(get, "forgotten");
+    place.done(archive);
     for (_, member) in std::mem::take(&mut ledger.running) {
         assert_eq!(member.end("TERM"), Some(0));
     }
@@ -143,17 +147,17 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     }
 
     // What is not forgotten goes on to a successor, from the archive as from a member.
-    let restore = ["restore", "--genesis", "ledger/genesis.json"];
-    place.done(&[&restore[..], &["--archive", "archive", "--dir", "new"]].concat());
+    let restore = "restore --genesis ledger/genesis.json";
+    place.done(&format!("{restore} --archive archive --dir new"));
     let _successor = place.start("new");
     gives(place, "new", "people/18", "stays");
-    place.refuses(&["get", "people/17", "--dir", "new"], "forgotten");
+    place.refuses("get people/17 --dir new", "forgotten");
     let carried = place.path("new/genesis.forgettable");
     place.until("no copy", || (!carried.exists()).then_some(()));
-    let founder = place.done(&["key", "generate", "--dir", "other"]);
+    let founder = place.done("key generate --dir other");
     place.write("other.json", founder);
-    let from = ["--dir", "ledger/member-0", "--founder", "other.json"];
-    place.done(&[&restore[..], &from, &["--out", "next.json"]].concat());
+    let from = "--dir ledger/member-0 --founder other.json";
+    place.done(&format!("{restore} {from} --out next.json"));
     assert_eq!(holding(&place.path("next.forgettable"), b"stays").len(), 1);
 }
 
@@ -183,7 +187,7 @@ fn every_kind_of_store_keeps_a_value_until_it_is_forgotten() {
         counts.collect::<BTreeSet<usize>>()
     };
     assert_eq!(restored("before"), [2].into());
-    place.done(&[&["forget", "people/17"], &OWNER[..]].concat());
+    place.done(&format!("forget people/17 {OWNER}"));
     let left = || holding(&place.path(member), SECRET.as_bytes()).len();
     place.until("erasure", || (left() == 1).then_some(()));
     assert_eq!(restored("after"), [1].into());
@@ -192,17 +196,16 @@ fn every_kind_of_store_keeps_a_value_until_it_is_forgotten() {
 #[test]
 fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--application", "records"]);
+    let _dev = Dev::start(&place, "--application records");
     let run = |words: &[&str]| place.run(&[&["submit", "--dir", "ledger"], words].concat());
     assert_eq!(code(&run(&["put", "a", "b"])), 0);
-    let block = place.json(&["block", "1", "--dir", "ledger"]).to_string();
+    let block = place.json("block 1 --dir ledger").to_string();
     assert!(
         block.contains("\"put\""),
         "no block is made to look: {block}"
     );
-    create(&place, "people/", &["--keep-versions", "2"]);
-    let plain = ["space", "create", "open/", "--writers", "everybody"];
-    place.done(&[&plain[..], &OWNER].concat());
+    create(&place, "people/", "--keep-versions 2");
+    place.done(&format!("space create open/ --writers everybody {OWNER}"));
     let cas = ["--id", "x", "cas", "people/1", "hush-1", "hush-2"];
     for (words, exit) in [
         (&["cas", "--absent", "people/1", "hush-1"][..], 0),
@@ -223,10 +226,10 @@ fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
         gives(&place, "ledger", key, value);
     }
     let height = place
-        .agree(&["--dir", "ledger"], consortium_testing::members())
+        .agree("--dir ledger", consortium_testing::members())
         .0
         .to_string();
-    let then = ["get", "people/4", "--at", &height, "--dir", "ledger"];
+    let then = format!("get people/4 --at {height} --dir ledger");
     assert_eq!(place.done(&then), "hush-8\n");
 
     let put = json!({"operation": {"put": {"key": "people/5", "value": "hush-10"}}});
@@ -302,7 +305,7 @@ impl ByHand {
 #[test]
 fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
     let mut ledger = start(4);
-    create(&ledger.place, "deeds/", &["--once"]);
+    create(&ledger.place, "deeds/", "--once");
     let program = ByHand::of(&ledger);
     let copies = |ledger: &Ledger, value: &str| {
         holding(&ledger.place.path("ledger"), value.as_bytes()).len()
@@ -318,7 +321,7 @@ fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
     assert!(is_refused("deeds/1", "hush-a", ProblemCode::ValueMissing));
     ledger
         .place
-        .refuses(&["get", "deeds/1", "--dir", "ledger/member-0"], "absent");
+        .refuses("get deeds/1 --dir ledger/member-0", "absent");
 
     let long = "x".repeat(5000);
     program.upload(0, "deeds/2", &long).expect("an upload");
@@ -329,7 +332,7 @@ fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
     ledger.stop("ledger/member-0").kill();
     let restarted = ledger.place.start("ledger/member-0");
     ledger.running.push(("ledger/member-0".into(), restarted));
-    create(&ledger.place, "notes/", &[]);
+    create(&ledger.place, "notes/", "");
     ledger.stop("ledger/member-2").kill();
     assert_eq!(program.write("people/1", "hush-b", 1), Ok(0));
     let restarted = ledger.place.start("ledger/member-2");
@@ -357,7 +360,7 @@ fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
 
     // An erasure reaches an abandoned upload, and an erased value is not stored again.
     program.upload(0, "people/1", "hush-d").expect("an upload");
-    place.done(&[&["forget", "people/1"], &OWNER[..]].concat());
+    place.done(&format!("forget people/1 {OWNER}"));
     place.until("erasure", || {
         (copies(&ledger, "hush-b") + copies(&ledger, "hush-d") == 0).then_some(())
     });
@@ -369,19 +372,19 @@ fn members_admit_a_write_only_when_enough_of_them_hold_its_value() {
 #[test]
 fn nothing_is_signed_for_members_that_cannot_store_the_value_first() {
     let place = &Place::new();
-    let _dev = Dev::with_members(place, 1, &["--format", "6"]);
+    let _dev = Dev::with_members(place, 1, "--format 6");
     let rulebook = "edition = 2\n[spaces.people]\nowner = \"member-0\"\nforgettable = true\n";
     place.write("rulebook.toml", rulebook);
-    place.done(&[&["rulebook", "propose", "rulebook.toml"], &OWNER[..]].concat());
+    place.done(&format!("rulebook propose rulebook.toml {OWNER}"));
 
     // Like release 0.6.0, this route answers a POST with `unknown_method`.
     let member = place.url("ledger/member-0");
     let older = Liar::asking(&member, "/v1/forgettable?signer", "/v1/status?signer");
     let url = older.url();
-    let through = ["--genesis", "ledger/genesis.json", "--api", &url];
-    let put = ["submit", "put", "people/1", SECRET, "--no-discovery"];
-    place.refuses(&[&put[..], &through, &OWNER].concat(), "needs_upgrade");
-    let events = place.done(&["tail", "--from", "0", "--dir", "ledger"]);
+    let through = format!("--genesis ledger/genesis.json --api {url} --no-discovery");
+    let put = format!("submit put people/1 Ada {through} {OWNER}");
+    place.refuses(&put, "needs_upgrade");
+    let events = place.done("tail --from 0 --dir ledger");
     assert!(!events.contains("people/1"), "{events}");
 }
 
@@ -392,15 +395,15 @@ fn a_lost_value_fails_its_reads_and_the_members_check() {
     ledger.done(&["submit", "put", "people/1", SECRET]);
     lose(&place.path("ledger"), SECRET.as_bytes(), 2);
 
-    let get = ["get", "people/1", "--dir", "ledger/member-0"];
-    place.refuses(&get, "value_unavailable");
+    let get = "get people/1 --dir ledger/member-0";
+    place.refuses(get, "value_unavailable");
     let warns = || {
-        let output = place.run(&["status", "--check", "--dir", "ledger/member-0"]);
+        let output = place.run("status --check --dir ledger/member-0");
         let said = String::from_utf8_lossy(&output.stdout).into_owned() + &err(&output);
         code(&output) != 0 && said.contains("forgettable values that it should hold")
     };
     place.until("a warning", || warns().then_some(()));
 
-    place.done(&[&["forget", "people/1"], &OWNER[..]].concat());
+    place.done(&format!("forget people/1 {OWNER}"));
     place.until("no warning", || (!warns()).then_some(()));
 }

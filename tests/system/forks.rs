@@ -12,14 +12,10 @@ use crate::support::{Dev, Place, Running, code, err};
 
 const VERIFY: &str = "verify --genesis ledger/genesis.json";
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Runs `verify` with `options`, checks its exit code, and returns its report.
 #[track_caller]
 fn verify(place: &Place, options: &str, want: i32) -> Value {
-    let output = place.run(&words(&format!("{VERIFY} -o json {options}")));
+    let output = place.run(&format!("{VERIFY} -o json {options}"));
     assert_eq!(code(&output), want, "{options}: {}", err(&output));
     serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
@@ -41,7 +37,7 @@ fn write(place: &Place, dir: &str, members: [u8; 3], value: &str) -> [Running; 3
         apis.join(",")
     );
     // A client remembers the heights that it has seen, so each side gets its own home.
-    let mut submit = place.program(&words(&line));
+    let mut submit = place.program(&line);
     let output = submit.env("CONSORTIUM_HOME", place.path(value)).output();
     let output = output.expect("the program runs");
     assert_eq!(code(&output), 0, "{}", err(&output));
@@ -51,10 +47,10 @@ fn write(place: &Place, dir: &str, members: [u8; 3], value: &str) -> [Running; 3
 /// Writes `paid.proof` and `cancelled.proof` for the same height. Only the first has the signature
 /// of `member-0`. The archive `early` ends below that height, and `backup` has the first block.
 fn fork(place: &Place) {
-    let done = |line: &str| place.done(&words(line));
+    let done = |line: &str| place.done(line);
     let dev = Dev::with_members(place, 4, &[]);
     done("submit --dir ledger --proof due.proof put invoice due");
-    place.agree(&words("--dir ledger"), 4);
+    place.agree("--dir ledger", 4);
     done("archive early --dir ledger/member-0");
     dev.0.end("TERM");
 
@@ -66,7 +62,7 @@ fn fork(place: &Place) {
     place.until("an archive with the real block", || {
         done("archive backup --dir ledger/member-0");
         let line = format!("{VERIFY} --proof paid.proof --archive backup");
-        place.run(&words(&line)).status.success().then_some(())
+        place.run(&line).status.success().then_some(())
     });
     drop(real);
 
@@ -129,7 +125,7 @@ fn old_copies_of_a_quorum_forge_a_proof_that_names_only_those_that_signed_both()
     let accused = &verify(&place, "--evidence accusation", 0)["evidence"][0];
     assert_eq!(accused["name"], "member-0");
     assert_eq!(accused["proved"], false);
-    let text = place.done(&words(&format!("{VERIFY} --evidence accusation")));
+    let text = place.done(&format!("{VERIFY} --evidence accusation"));
     let reservation = "not proved: member-0 is at fault only if the chain has not forked";
     assert!(text.contains(reservation), "{text}");
 }

@@ -2,12 +2,8 @@
 
 use crate::support::{Dev, Place, err};
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 fn assert_in_no_block(place: &Place, dir: &str, text: &str) {
-    let events = place.done(&["tail", "--from", "0", "-o", "json", "--dir", dir]);
+    let events = place.done(&format!("tail --from 0 -o json --dir {dir}"));
     let is_published = events.contains(text) || events.contains(&hex::encode(text));
     assert!(!is_published, "{events}");
 }
@@ -15,7 +11,7 @@ fn assert_in_no_block(place: &Place, dir: &str, text: &str) {
 #[test]
 fn a_new_member_serves_nothing_without_a_credential() {
     let place = Place::new();
-    let done = |line: &str| place.done(&words(line));
+    let done = |line: &str| place.done(line);
     place.write("alice.json", done("key generate --dir alice"));
     done("init --founder alice.json --out alice/genesis.json");
     let _member = place.start("alice");
@@ -26,7 +22,7 @@ fn a_new_member_serves_nothing_without_a_credential() {
     let api = format!("--api https://{}", place.api_address("alice"));
     for command in ["list people/ --reveal", "submit del people/graffiti"] {
         let line = format!("{command} {api} --ca alice/api-auto.crt");
-        place.fails(&words(&line), 1, "unauthenticated");
+        place.fails(&line, 1, "unauthenticated");
     }
     assert_in_no_block(&place, "alice", "graffiti");
 }
@@ -34,8 +30,8 @@ fn a_new_member_serves_nothing_without_a_credential() {
 #[test]
 fn a_ledger_from_init_takes_only_named_keys_and_only_values_in_spaces() {
     let place = Place::new();
-    let run = |line: &str| place.run(&words(&format!("{line} --dir ledger")));
-    let done = |line: &str| place.done(&words(&format!("{line} --dir ledger")));
+    let run = |line: &str| place.run(&format!("{line} --dir ledger"));
+    let done = |line: &str| place.done(&format!("{line} --dir ledger"));
     let fails = |line: &str, expected: &str| {
         place.fails(&format!("{line} --dir ledger"), 1, expected);
     };
@@ -75,25 +71,23 @@ fn a_ledger_from_init_takes_only_named_keys_and_only_values_in_spaces() {
 #[test]
 fn a_scratch_pad_says_so_and_takes_any_key_until_it_has_a_protected_space() {
     let place = Place::new();
-    let founded = place.run(&words("dev --no-start --names alice --dir ledger"));
+    let founded = place.run("dev --no-start --names alice --dir ledger");
     assert!(err(&founded).contains("scratch pad"), "{}", err(&founded));
     assert!(!place.path("ledger/alice/data").exists());
 
     let _dev = Dev::start(&place, &[]);
-    let put = words("submit put greeting hello --dir ledger");
-    place.done(&put);
-    place.done(&words(
-        "space create people/ --writers alice --forgettable --dir ledger",
-    ));
-    place.fails(&put, 1, "undeclared");
+    let put = "submit put greeting hello --dir ledger";
+    place.done(put);
+    place.done("space create people/ --writers alice --forgettable --dir ledger");
+    place.fails(put, 1, "undeclared");
 }
 
 #[test]
 fn a_write_to_an_old_format_names_the_command_that_upgrades_it() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &words("--names alice --format 5"));
+    let _dev = Dev::start(&place, "--names alice --format 5");
     for line in ["submit put a 1", "space create a/ --writers alice"] {
         let line = format!("{line} --dir ledger");
-        place.fails(&words(&line), 1, "needs_upgrade: upgrade consent");
+        place.fails(&line, 1, "needs_upgrade: upgrade consent");
     }
 }

@@ -11,7 +11,7 @@ use crate::support::{Dev, Frozen, Place};
 
 /// Each member's part, in the order of the list.
 fn roles(place: &Place) -> Vec<String> {
-    let status = place.json(&["status", "--dir", "ledger"]);
+    let status = place.json("status --dir ledger");
     let members = status["members"].as_array().expect("a list").iter();
     let roles = members.map(|member| member["role"].as_str().unwrap_or("-").to_owned());
     roles.collect()
@@ -29,9 +29,7 @@ fn submissions_are_answered_while_the_leader_is_frozen() {
         // Keys differ in the member that they begin with.
         for key in ["a", "b", "c", "d"] {
             let place = &place;
-            scope.spawn(move || {
-                place.done(&["submit", "--dir", "ledger", "--key", key, "put", "a", "b"])
-            });
+            scope.spawn(move || place.done(&format!("submit --dir ledger --key {key} put a b")));
         }
     });
 }

@@ -14,7 +14,7 @@ struct Ledger {
 impl Ledger {
     fn start() -> Self {
         let place = Place::new();
-        let mut dev = place.program(&["dev", "--dir", "ledger", "--names", "alice"]);
+        let mut dev = place.program("dev --dir ledger --names alice");
         dev.env("CONSORTIUM_KEEP_HOURS", "24");
         Self {
             _dev: Dev::run(dev),
@@ -24,7 +24,7 @@ impl Ledger {
 
     fn json(&self, line: &str) -> Value {
         let line = format!("{line} --dir ledger/alice");
-        self.place.json(&Vec::from_iter(line.split(' ')))
+        self.place.json(&line)
     }
 
     /// Checks the exit status of a command, and that its messages contain `text`.

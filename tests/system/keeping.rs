@@ -23,7 +23,7 @@ impl<'a> Scene<'a> {
         let place = Place::new();
 
         // The member serves the books, so it needs the settings of their store too.
-        let mut dev = place.program(&["dev", "--dir", "ledger", "--members", "1"]);
+        let mut dev = place.program("dev --dir ledger --members 1");
         dev.envs(settings.iter().cloned());
         let dev = Dev::run(dev);
         let scene = Self { place, settings };
@@ -38,7 +38,7 @@ impl<'a> Scene<'a> {
     }
 
     fn run(&self, line: &str) -> Output {
-        let mut program = self.place.program(&Vec::from_iter(line.split(' ')));
+        let mut program = self.place.program(line);
         let output = program.envs(self.settings.iter().cloned()).output();
         output.expect("the program runs")
     }
@@ -171,7 +171,7 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
     scene.done(archive);
 
     // Another server lacks this bucket too, which says nothing about the copy.
-    let mut misled = place.program(&Vec::from_iter(archive.split(' ')));
+    let mut misled = place.program(archive);
     let misled = misled.envs(other_server.settings.iter().cloned()).output();
     let said = err(&misled.expect("the program runs"));
     assert!(said.contains("cannot be checked"), "{said}");
@@ -231,7 +231,7 @@ fn a_following_job_finishes_a_closing_and_a_lost_value_is_reported_until_it_is_b
     let place = &scene.place;
     let archive = &format!("archive kept {MEMBER}");
     let follow = format!("{archive} --follow");
-    let mut job = place.program(&Vec::from_iter(follow.split(' ')));
+    let mut job = place.program(&follow);
     let job = Running(job.stdout(Stdio::null()).spawn().expect("it starts"));
 
     scene.done(&format!("space close p/ {MEMBER}"));
@@ -345,7 +345,7 @@ fn cancelled_books_are_discarded_after_another_closing_and_the_last_keeper_is_na
     scene.done(&format!("space close p/ --archive theirs {partner}"));
 
     // The owner lets the records go without a copy, as a job does that shares its archive.
-    let shown = place.json(&["space", "show", "--dir", "ledger/member-1"]);
+    let shown = place.json("space show --dir ledger/member-1");
     let confirm =
         json!({"confirm_closing": {"prefix": "p/", "content": shown["closings"][0]["content"]}});
     let (status, body) = place.post("ledger/member-0", &json!({ "operation": confirm }));

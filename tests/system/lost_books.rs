@@ -4,15 +4,11 @@ use std::fs;
 
 use crate::support::{Dev, Place, err};
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 #[test]
 fn a_lost_book_fails_the_verification_and_one_that_is_kept_elsewhere_is_listed() {
     let place = &Place::new();
-    let _dev = Dev::start(place, &["--members", "1"]);
-    let run = |line: &str| place.done(&words(&format!("{line} --dir ledger/member-0")));
+    let _dev = Dev::start(place, "--members 1");
+    let run = |line: &str| place.done(&format!("{line} --dir ledger/member-0"));
     let verify =
         |archive: &str| format!("verify --genesis ledger/genesis.json --archive {archive}");
 
@@ -23,12 +19,12 @@ fn a_lost_book_fails_the_verification_and_one_that_is_kept_elsewhere_is_listed()
     run("submit put p/1 Ada");
     run("archive kept");
 
-    let report = place.json(&words(&verify("kept")));
+    let report = place.json(&verify("kept"));
     assert_eq!(report["closed_books"], 1);
     assert!(report["absent_books"].is_null() && report["missing_values"].is_null());
 
     fs::remove_dir_all(place.path("kept/books")).expect("removed");
-    let (code, errors) = place.ends(&words(&verify("kept")));
+    let (code, errors) = place.ends(&verify("kept"));
     assert_eq!(code, Some(4), "{errors}");
     assert!(errors.contains("i/26/ was confirmed here"), "{errors}");
 
@@ -40,8 +36,8 @@ fn a_lost_book_fails_the_verification_and_one_that_is_kept_elsewhere_is_listed()
             fs::remove_dir_all(values).expect("removed");
         }
     }
-    place.fails(&words(&verify("moved")), 1, "incomplete: lacks 1");
-    let report = place.json(&words(&format!("{} --partial", verify("moved"))));
+    place.fails(&verify("moved"), 1, "incomplete: lacks 1");
+    let report = place.json(&format!("{} --partial", verify("moved")));
     assert_eq!(report["absent_books"][0]["prefix"], "i/26/");
     assert_eq!(
         report["absent_books"][0]["keepers"][0]["member"],
@@ -50,6 +46,6 @@ fn a_lost_book_fails_the_verification_and_one_that_is_kept_elsewhere_is_listed()
     assert_eq!(report["missing_values"], 1);
 
     // The warning comes before the vote, whatever the ledger then makes of it.
-    let errors = err(&place.run(&words("member remove member-0 --dir ledger/member-0")));
+    let errors = err(&place.run("member remove member-0 --dir ledger/member-0"));
     assert!(errors.contains("i/26/ will have no copy"), "{errors}");
 }

@@ -34,7 +34,7 @@ fn stands((status, told): (u16, Value)) -> String {
 #[test]
 fn an_id_that_is_sent_to_every_member_executes_once_and_has_one_answer() {
     let place = Place::new();
-    let _dev = Dev::with_members(&place, 4, &["--observers", "1"]);
+    let _dev = Dev::with_members(&place, 4, "--observers 1");
     let mut told = BTreeSet::new();
     thread::scope(|scope| {
         let at_once = DIRS.map(|dir| scope.spawn(|| stands(place.post(dir, &order("hello")))));
@@ -44,7 +44,7 @@ fn an_id_that_is_sent_to_every_member_executes_once_and_has_one_answer() {
     assert_eq!(told.len(), 1, "{told:#?}");
     let (status, refused) = place.post(DIRS[2], &order("another"));
     assert_eq!((status, &refused["code"]), (409, &json!("conflict")));
-    let events = place.done(&["tail", "--dir", "ledger", "--from", "0", "-o", "json"]);
+    let events = place.done("tail --dir ledger --from 0 -o json");
     assert_eq!(events.matches(r#""key":"greeting""#).count(), 1, "{events}");
 }
 

@@ -17,10 +17,6 @@ use serde_json::json;
 /// The timeout of a request, which is far above what a busy machine needs.
 const LIMIT: Duration = Duration::from_secs(90);
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Puts `settings` in the place of the line that names the overlay of `member`.
 fn settle(place: &Place, member: &str, settings: &str) {
     let path = place.path(&format!("l/{member}/member.toml"));
@@ -31,7 +27,7 @@ fn settle(place: &Place, member: &str, settings: &str) {
 }
 
 fn setting(place: &Place, member: &str, key: &str) -> String {
-    let settings = place.json(&words(&format!("config print --dir l/{member}")));
+    let settings = place.json(&format!("config print --dir l/{member}"));
     settings[key].as_str().expect("text").into()
 }
 
@@ -58,9 +54,7 @@ async fn counts(api: &Api, name: &str) {
 async fn members_on_swim_know_each_other_and_order_with_one_on_full_gossip() {
     let place = Place::new();
     let names = ["alice", "bob", "carol", "dave"];
-    place.done(&words(
-        "dev --no-start --names alice,bob,carol,dave --dir l",
-    ));
+    place.done("dev --no-start --names alice,bob,carol,dave --dir l");
     let swim = "overlay = \"swim:period_ms=200\"";
     settle(&place, "alice", &format!("{swim}\nstatistics_seconds = 1"));
     settle(
@@ -69,7 +63,7 @@ async fn members_on_swim_know_each_other_and_order_with_one_on_full_gossip() {
         &format!("{swim}\ndatagram_loss_percent = 10"),
     );
     settle(&place, "carol", &format!("{swim}\ndatagrams = false"));
-    place.done(&words("tags zone=north --dir l/bob"));
+    place.done("tags zone=north --dir l/bob");
     let start = |name: &str| place.launch(&format!("l/{name}"), &[]);
     let [_alice, bob, carol, _dave] = names.map(start);
     let api = |name| Api::new(&format!("http://{}", setting(&place, name, "listen_api")));
@@ -89,7 +83,7 @@ async fn members_on_swim_know_each_other_and_order_with_one_on_full_gossip() {
     counts(&apis[1], "consortium_datagrams_total{what=\"lost\"}").await;
     let free = UdpSocket::bind(setting(&place, "dave", "listen_p2p"));
     free.expect("a member on full-gossip has no socket for datagrams");
-    place.done(&words("submit --dir l/dave put greeting hello"));
+    place.done("submit --dir l/dave put greeting hello");
 
     tags(&place, alice).await;
     events(&place, &apis).await;
@@ -118,17 +112,17 @@ async fn tags(place: &Place, alice: &Api) {
         has(bob, json!({"zone": "north"}))
     })
     .await;
-    place.done(&words("tags rack=7 --delete zone --dir l/bob"));
+    place.done("tags rack=7 --delete zone --dir l/bob");
     knows(alice, "bob", "new tags", |bob| {
         has(bob, json!({"rack": "7"}))
     })
     .await;
-    let list = place.done(&words("member list --dir l/alice"));
+    let list = place.done("member list --dir l/alice");
     assert!(
         list.contains("over swim:") && list.contains("rack=7"),
         "{list}"
     );
-    let list = place.json(&words("member list --dir l/dave"));
+    let list = place.json("member list --dir l/dave");
     assert!(list.get("overlay").is_none(), "{list}");
 }
 
@@ -137,7 +131,7 @@ async fn events(place: &Place, apis: &[Api; 4]) {
         "event send deploy --dir l/dave",
         "invalid: does not support user events",
     );
-    let order = place.json(&words("event send deploy v2 --dir l/alice"));
+    let order = place.json("event send deploy v2 --dir l/alice");
     let order: UserEventOrder = serde_json::from_value(order).expect("an order");
     apis[0]
         .send_user_event(&order, LIMIT)
@@ -151,7 +145,7 @@ async fn events(place: &Place, apis: &[Api; 4]) {
         let answer = api.send_user_event(order, LIMIT).await;
         assert!(matches!(answer, Err(AskError::Problem(problem)) if problem.status == 401));
     }
-    place.done(&words("event send done --dir l/alice"));
+    place.done("event send done --dir l/alice");
     for api in &apis[..3] {
         let look = async || {
             api.user_events(0, LIMIT)
@@ -166,19 +160,19 @@ async fn events(place: &Place, apis: &[Api; 4]) {
         heard.sort();
         assert_eq!(heard, [["alice", "deploy", "v2"], ["alice", "done", ""]]);
     }
-    let list = place.done(&words("event list --dir l/carol"));
+    let list = place.done("event list --dir l/carol");
     assert!(list.contains("alice  deploy  v2"), "{list}");
 }
 
 /// A fresh key and its id.
 fn generate(place: &Place) -> [String; 2] {
-    let key = place.json(&words("keyring generate"));
+    let key = place.json("keyring generate");
     ["key", "id"].map(|name| key[name].as_str().expect("text").into())
 }
 
 async fn keyring(place: &Place, alice: &Api) {
     let ([old, old_id], [new, new_id]) = (generate(place), generate(place));
-    let keyring = |line: String| place.done(&words(&format!("keyring {line}")));
+    let keyring = |line: String| place.done(&format!("keyring {line}"));
     keyring(format!("install {old} --dir l/alice"));
     keyring(format!("install {old} --dir l/bob"));
     keyring(format!("install {new} --dir l/alice"));
@@ -204,7 +198,7 @@ async fn keyring(place: &Place, alice: &Api) {
 async fn what_an_overlay_keeps_is_written_at_the_end_and_damage_to_it_stops_no_start() {
     let place = Place::new();
     let init = "dev --no-start --names alice,bob --overlay brahms:period_ms=100 --dir l";
-    place.done(&words(init));
+    place.done(init);
     let start = |name: &str| place.launch(&format!("l/{name}"), &[]);
     let [alice, _bob] = ["alice", "bob"].map(start);
     let api = format!("http://{}", setting(&place, "alice", "listen_api"));
@@ -223,8 +217,8 @@ async fn what_an_overlay_keeps_is_written_at_the_end_and_damage_to_it_stops_no_s
 async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
     let place = Place::new();
     let init = "dev --no-start --names alice,bob,carol,dave --overlay swim:period_ms=200 --dir l";
-    place.done(&words(init));
-    place.done(&words("tags zone=north --dir l/dave"));
+    place.done(init);
+    place.done("tags zone=north --dir l/dave");
     want_checkpoint(&place, "l/dave", 0);
     let start = |name: &str| place.launch(&format!("l/{name}"), &[]);
     // One seat is too few to say where the chain stands, so dave stays a newcomer.
@@ -247,7 +241,7 @@ async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
         dave.is_ready(LIMIT).await.then_some(())
     })
     .await;
-    place.done(&words("tags zone=south --dir l/dave"));
+    place.done("tags zone=south --dir l/dave");
     knows(&alice, "dave", "its replica has taken over", |dave| {
         dave.state == "alive" && dave.route == "datagrams" && is_in(dave, "south")
     })
@@ -257,7 +251,7 @@ async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
 #[test]
 fn what_cannot_work_is_refused_with_what_can() {
     let place = Place::new();
-    place.done(&words("dev --no-start --names alice --dir l"));
+    place.done("dev --no-start --names alice --dir l");
     for (overlay, says) in [
         ("swam", "invalid_plugin: full-gossip"),
         ("swim:perod_ms=1", "invalid_plugin: known: period_ms"),

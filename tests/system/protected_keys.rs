@@ -57,7 +57,7 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
          pkcs11-tool --module /usr/lib/softhsm/libsofthsm2.so --token-label consortium --pin 1234 \
              --keypairgen --key-type rsa:2048 --id 01",
     );
-    place.done(&["dev", "--no-start", "--members", "1", "--dir", "ledger"]);
+    place.done("dev --no-start --members 1 --dir ledger");
     let read = || place.read(IDENTITY);
     let plain = read();
 
@@ -82,7 +82,7 @@ fn a_member_and_all_clients_use_keys_that_an_hsm_protects() {
         run(&place, &format!("grep -r {secret} .")).status.code(),
         Some(1)
     );
-    let (exit, said) = place.ends(&["start", "--dir", "ledger/member-0"]);
+    let (exit, said) = place.ends("start --dir ledger/member-0");
     assert_eq!(exit, Some(1));
     assert_error(&said, "key_unavailable: CONSORTIUM_KEY_COMMAND is not set");
 

@@ -74,7 +74,7 @@ fn create_spaces(place: &Place, count: u64) {
 #[test]
 fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
     let place = Place::new();
-    place.done(&["dev", "--no-start", "--members", "1", "--dir", "ledger"]);
+    place.done("dev --no-start --members 1 --dir ledger");
     let now_us = std::time::UNIX_EPOCH
         .elapsed()
         .expect("a clock")
@@ -85,20 +85,20 @@ fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
     };
     let samples = json!([0, 1, 2].map(sample)).to_string();
     place.write("ledger/member-0/usage.json", samples);
-    let _dev = Dev::start(&place, &["--members", "1"]);
-    let check = ["status", "--check", "--dir", "ledger"];
+    let _dev = Dev::start(&place, "--members 1");
+    let check = "status --check --dir ledger";
     place.until("a healthy ledger", || {
-        place.run(&check).status.success().then_some(())
+        place.run(check).status.success().then_some(())
     });
 
     create_spaces(&place, 1_800);
     let warning = "the room for spaces runs out around 2";
     let checked = place.until("the warning", || {
-        Some(place.run(&check)).filter(|it| !it.status.success())
+        Some(place.run(check)).filter(|it| !it.status.success())
     });
     let said = err(&checked) + &String::from_utf8_lossy(&checked.stdout);
     assert!(said.contains(warning), "{said}");
-    let usage = place.json(&["quota", "--dir", "ledger"]);
+    let usage = place.json("quota --dir ledger");
     let resources = usage["resources"].as_array().expect("a list").iter();
     let dated = resources.filter(|it| it["runs_out"].is_string());
     assert_eq!(Vec::from_iter(dated.map(|it| &it["resource"])), ["spaces"]);
@@ -107,15 +107,15 @@ fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
 #[test]
 fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let _dev = Dev::start(&place, "--names alice,bob");
     let run = |line: &str| {
-        let output = place.run(&Vec::from_iter(line.split(' ')));
+        let output = place.run(line);
         assert!(output.status.success(), "{}", err(&output));
         err(&output)
     };
     let proposed = run("quota share alice --spaces 14000 --key-bytes 100GiB --dir ledger/alice");
     let id = place.until("the ballot", || {
-        let list = place.json(&["ballot", "list", "--dir", "ledger/bob"]);
+        let list = place.json("ballot list --dir ledger/bob");
         list["ballots"][0]["id"].as_str().map(str::to_owned)
     });
     for said in [
@@ -131,7 +131,7 @@ fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
         }
     }
     place.until("the predicted room", || {
-        let usage = place.json(&["quota", "--dir", "ledger/bob"]);
+        let usage = place.json("quota --dir ledger/bob");
         let mut resources = usage["resources"].as_array()?.iter();
         let spaces = resources.find(|it| it["resource"] == "spaces")?;
         (spaces["accounts"][2]["available"] == 1929).then_some(())
@@ -145,7 +145,7 @@ fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
 #[ignore = "long: the next test also postpones work to later blocks"]
 fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1"]);
+    let _dev = Dev::start(&place, "--members 1");
     let long = "x".repeat(LONG_BYTES);
     for wait in ["durable", "ordered"] {
         submit_all(&place, &[], (0..KEYS).map(|key| put(key, &long)));
@@ -160,8 +160,8 @@ fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
         assert!(places.is_sorted());
 
         // Reads see only certified blocks, so wait until a later write is durable.
-        place.done(&["submit", "--dir", "ledger", "put", "later", "1"]);
-        let listed = place.json(&["list", "k", "--dir", "ledger"]);
+        place.done("submit --dir ledger put later 1");
+        let listed = place.json("list k --dir ledger");
         assert_eq!(
             listed["entries"].as_array().map(Vec::len),
             Some(PUTS),
@@ -199,7 +199,7 @@ fn costly_group(place: &Place, secret: &SecretKey) -> Vec<u8> {
 #[test]
 fn a_large_postponed_group_completes_after_a_restart_with_one_event_for_each_transaction() {
     let place = Place::new();
-    let dev = Dev::start(&place, &["--members", "1"]);
+    let dev = Dev::start(&place, "--members 1");
     submit_all(&place, &[], [put(0, &"x".repeat(LONG_BYTES))].into_iter());
     let secret = SecretKey::from_seed([7; 32]);
     let group = costly_group(&place, &secret);
@@ -214,12 +214,12 @@ fn a_large_postponed_group_completes_after_a_restart_with_one_event_for_each_tra
     assert_eq!(busy.len(), KEYS + PUTS);
     assert!(busy.is_sorted() && !busy[0] && busy[KEYS - 1], "{busy:?}");
 
-    place.done(&["submit", "--dir", "ledger", "put", "later", "1"]);
+    place.done("submit --dir ledger put later 1");
     assert_eq!(dev.0.end("INT"), Some(0));
     let dev = Dev::start(&place, &[]);
     assert_eq!(are_busy("?wait=durable"), [false; KEYS + PUTS]);
 
-    let events = documents(&place.done(&["tail", "--from", "0", "--dir", "ledger", "-o", "json"]));
+    let events = documents(&place.done("tail --from 0 --dir ledger -o json"));
     assert!((0_u64..).zip(&events).all(|(at, it)| it["sequence"] == at));
     let client = json!(secret.public());
     let ours = events.iter().filter(|it| it["client"] == client);
@@ -228,5 +228,5 @@ fn a_large_postponed_group_completes_after_a_restart_with_one_event_for_each_tra
 
     assert_eq!(dev.0.end("INT"), Some(0));
     let genesis = "ledger/genesis.json";
-    place.done(&["verify", "--genesis", genesis, "--dir", "ledger/member-0"]);
+    place.done(&format!("verify --genesis {genesis} --dir ledger/member-0"));
 }

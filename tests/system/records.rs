@@ -72,13 +72,13 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
     let then = entries[2]["time"].as_str().expect("a time");
     let block = place.json(&words(&format!("block {first}")));
     assert_eq!(time::read(then), block["timestamp_us"].as_u64());
-    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
-    let shown = place.json(&[&verify[..], &["p"]].concat());
+    let verify = "verify --genesis ledger/genesis.json --proof";
+    let shown = place.json(&format!("{verify} p"));
     assert_eq!(shown["proof"]["page"]["entries"], *entries);
     let proof = place.read("p");
     let forged = proof.replace(&hex::encode("paid"), &hex::encode("void"));
     place.write("forged", forged);
-    assert_eq!(code(&place.run(&[&verify[..], &["forged"]].concat())), 4);
+    assert_eq!(code(&place.run(&format!("{verify} forged"))), 4);
 
     for at in [then.to_owned(), first.to_string()] {
         let get = format!("get invoices/17 --at {at}");
@@ -150,7 +150,7 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
 #[test]
 fn a_proof_says_nothing_of_what_came_after_its_state() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1"]);
+    let _dev = Dev::start(&place, "--members 1");
     let height = submit(&place, "put k 1");
     place.done(&words(&format!("get k --at {height} --proof p")));
     // Whoever holds a proof can put another query into it.
@@ -162,19 +162,19 @@ fn a_proof_says_nothing_of_what_came_after_its_state() {
     });
     let proof = place.read("p");
     place.write("p", proof.replace(&asked, &ahead));
-    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof", "p"];
-    let refused = place.run(&verify);
+    let verify = "verify --genesis ledger/genesis.json --proof p";
+    let refused = place.run(verify);
     assert_eq!(code(&refused), 4);
     let said = err(&refused) + &String::from_utf8_lossy(&refused.stdout);
     assert!(said.contains("above the proved state"), "{said}");
     place.done(&words("get k --at 9999-01-01 --proof p"));
-    assert!(place.done(&verify).contains("as far as known at"));
+    assert!(place.done(verify).contains("as far as known at"));
 }
 
 #[test]
 fn every_form_writes_every_key_and_tables_show_it_as_text() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1"]);
+    let _dev = Dev::start(&place, "--members 1");
     let key = hex::encode(b"\xff\x00/../\x1b[2J");
     let put = json!({"put": {"key": key, "value": hex::encode("a\nb"), "encoding": "hex"}});
     place.done(&words("space create --hex ff --writers everybody"));
@@ -199,7 +199,7 @@ fn every_form_writes_every_key_and_tables_show_it_as_text() {
 #[test]
 fn a_ledger_of_kv_says_that_it_has_no_records() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1", "--application", "kv"]);
+    let _dev = Dev::start(&place, "--members 1 --application kv");
     for line in ["list", "history a", "space create a --writers everybody"] {
         let said = refused(&place, line, 1);
         assert_error(&said, "invalid: runs the application kv");
@@ -209,7 +209,7 @@ fn a_ledger_of_kv_says_that_it_has_no_records() {
 #[test]
 fn history_outlives_its_blocks_and_the_tables() {
     let place = Place::new();
-    let dev = Dev::start(&place, &["--members", "1", "--checkpoint-blocks", "16"]);
+    let dev = Dev::start(&place, "--members 1 --checkpoint-blocks 16");
     place.done(&words("space create s/ --writers everybody"));
     let mut count = 0;
     place.until("the first version's block is pruned", || {
@@ -219,13 +219,7 @@ fn history_outlives_its_blocks_and_the_tables() {
     });
     assert_eq!(dev.0.end("INT"), Some(0));
     let member = "ledger/member-0";
-    let verify = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--dir",
-        member,
-    ];
+    let verify = format!("verify --genesis ledger/genesis.json --dir {member}");
     place.done(&verify);
     fs::remove_dir_all(place.path(member).join("data/tables")).expect("removed");
     let _member = place.start(member);
@@ -274,7 +268,7 @@ async fn rest(client: &Client, mut page: Page) -> (Vec<Option<Bytes>>, bool) {
 #[tokio::test]
 async fn pages_show_one_state_while_the_ledger_goes_on() {
     let place = Place::new();
-    let dev = Dev::start(&place, &["--members", "1"]);
+    let dev = Dev::start(&place, "--members 1");
     let key = SecretKey::from_seed([7; 32]);
     let client = connect(&place.genesis(), apis(&place.urls()), key);
     let first = round(&client, 0).await;
@@ -311,7 +305,7 @@ async fn pages_show_one_state_while_the_ledger_goes_on() {
 #[test]
 fn other_peoples_text_stays_text_and_mistyped_input_gets_a_note() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let _dev = Dev::start(&place, "--names alice");
     let value = "x\nforged\u{202e}";
     let height = submit(&place, &format!("put k {value}"));
     submit(&place, r#"{"get":{"key":"k"}}"#);

@@ -26,7 +26,7 @@ fn four(place: &Place) -> Vec<Running> {
 }
 
 fn put(place: &Place, dir: &str, key: &str) {
-    place.done(&["submit", "--dir", dir, "put", key, "value"]);
+    place.done(&format!("submit --dir {dir} put {key} value"));
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -45,7 +45,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn member(place: &Place, dir: &str) -> Value {
-    place.json(&["status", "--dir", dir])["members"][0].clone()
+    place.json(&format!("status --dir {dir}"))["members"][0].clone()
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn an_older_copy_of_a_member_is_found_out_and_the_others_go_on() {
     let place = Place::new();
     let mut running = four(&place);
     put(&place, "alpha", "first");
-    place.agree(&["--dir", "delta"], 1);
+    place.agree("--dir delta", 1);
     // The copy is whole: settings, keys and data of one moment.
     assert_eq!(running.pop().expect("delta").end("INT"), Some(0));
     copy(&place.path("delta"), &place.path("backup"));
@@ -82,7 +82,7 @@ fn an_older_copy_of_a_member_is_found_out_and_the_others_go_on() {
     // The others need nobody else, and it follows them.
     put(&place, "alpha", "fifth");
     place.until("it follows", || {
-        let got = place.run(&["get", "fifth", "--dir", "delta"]);
+        let got = place.run("get fifth --dir delta");
         (got.stdout == b"value\n").then_some(())
     });
     // By now nobody holds anything that its log lacks: its own verdict counts.
@@ -92,7 +92,7 @@ fn an_older_copy_of_a_member_is_found_out_and_the_others_go_on() {
         (member(&place, "delta")["state"] == "wiped").then_some(())
     });
     put(&place, "beta", "sixth");
-    let faults = place.json(&["faults", "--dir", "alpha"]);
+    let faults = place.json("faults --dir alpha");
     assert_eq!(
         faults["members"][0]["faults"],
         Value::Array(Vec::new()),

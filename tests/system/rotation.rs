@@ -94,7 +94,7 @@ fn overdue_keys_are_reported_and_a_member_that_misses_the_rotation_keeps_its_vot
     members.until("a warning", |members| {
         (warnings(members, 1)? > 0.0).then_some(())
     });
-    let check = place.run(&["status", "--check", "--dir", "ledger/member-1"]);
+    let check = place.run("status --check --dir ledger/member-1");
     let printed = String::from_utf8_lossy(&check.stdout);
     assert_eq!(code(&check), 2, "{printed}");
     assert!(printed.contains("consensus keys is overdue"), "{printed}");
@@ -110,6 +110,6 @@ fn overdue_keys_are_reported_and_a_member_that_misses_the_rotation_keeps_its_vot
     start(&mut members, &[3], 0, 90);
     await_view(&members, 1, 0.0);
     assert_eq!(members.end_one(0), Some(0));
-    place.done(&["submit", "put", "a", "1", "--dir", "ledger/member-3"]);
+    place.done("submit put a 1 --dir ledger/member-3");
     assert_eq!(members.end(), [Some(0); 3]);
 }

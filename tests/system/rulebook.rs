@@ -120,8 +120,8 @@ fn the_tutorial_shows_parts_of_the_rulebook_of_the_example() {
 /// Runs a command on the ledger, checks its exit code, and returns all that it has printed.
 #[track_caller]
 fn run(place: &Place, line: &str, exit: i32) -> String {
-    let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
-    let output = place.run(&words);
+    let line = format!("{line} --dir ledger");
+    let output = place.run(&line);
     let printed = format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -156,7 +156,7 @@ readers = ['alice']
 #[test]
 fn two_companies_plan_approve_and_prove_the_versions_of_a_rulebook() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let _dev = Dev::start(&place, "--names alice,bob");
     let write = |name: &str, text: &str| place.write(name, text);
     write("first", FIRST);
     write(
@@ -210,7 +210,7 @@ fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
     // This space stays outside the rulebook.
     run(place, "space create notes/ --writers bob --as bob", 0);
 
-    let plan = place.done(&["rulebook", "plan", "first", "--dir", "ledger"]);
+    let plan = place.done("rulebook plan first --dir ledger");
     let plan = plan.trim();
     assert_contains(plan, &["The rulebook lacks notes/"]);
     assert_contains(plan, &["It needs the approval of alice and bob."]);
@@ -223,7 +223,7 @@ fn partners_see_the_same_plan_and_approve_exactly_its_text(place: &Place) {
     says(place, "member pending bob", 0, &[plan, "rulebook approve"]);
     says(place, "member pending alice", 0, &["nothing is waiting"]);
     place.until("a warning for bob", || {
-        let status = place.run(&["status", "--check", "--dir", "ledger/bob"]);
+        let status = place.run("status --check --dir ledger/bob");
         let problems = String::from_utf8_lossy(&status.stdout);
         problems.contains("1 proposed rulebook waits").then_some(())
     });
@@ -339,7 +339,7 @@ fn a_proof_names_the_version_that_governed_a_write(place: &Place) {
         let line = format!("rulebook prove stock/nails --version {version} --proof p");
         run(place, &line, 0);
 
-        let verified = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+        let verified = place.done("verify --genesis ledger/genesis.json --proof p");
         let expected =
             format!("under version {version} of the rulebook, which alice, bob approved");
         assert_contains(&verified, &[&expected, "It met the rules"]);
@@ -352,14 +352,14 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
         return consortium_testing::skip("libfaketime is not installed");
     };
     let place = Place::new();
-    let dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let dev = Dev::start(&place, "--names alice,bob");
     place.write("first", FIRST);
     let propose = "rulebook propose first --as alice";
     says(&place, propose, 0, &["It waits for bob."]);
     assert_eq!(dev.0.end("INT"), Some(0));
 
     // A proposal lasts for 14 days. The first new block advances the ledger's time.
-    let mut resume = place.program(&["dev", "--dir", "ledger"]);
+    let mut resume = place.program("dev --dir ledger");
     later.apply(&mut resume);
     let _dev = Dev::run(resume);
     for (line, exit, expected) in [
@@ -372,8 +372,8 @@ fn only_its_proposer_can_withdraw_an_expired_proposal() {
             "no proposed rulebook",
         ),
     ] {
-        let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
-        let mut command = place.program(&words);
+        let line = format!("{line} --dir ledger");
+        let mut command = place.program(&line);
         later.apply(&mut command);
         let output = command.output().expect("it runs");
         let printed = format!(
@@ -395,11 +395,9 @@ fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_k
     let second = format!("{first}[spaces.stock.rules]\nsmall = 'new.count < 10'\n");
     ledger.write("first", first);
     ledger.write("second", second);
-    ledger
-        .place
-        .done(&["member", "leave", "--dir", "ledger/carol"]);
+    ledger.place.done("member leave --dir ledger/carol");
     ledger.place.until("the departure", || {
-        let names = ledger.place.done(&["client", "list", "--dir", "ledger"]);
+        let names = ledger.place.done("client list --dir ledger");
         (!names.contains("carol")).then_some(())
     });
     for member in ["alice", "bob"] {
@@ -417,8 +415,8 @@ fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_k
         &format!("The agreement {closed} of alice was not tried")[..],
         &format!("The agreement {open} of alice would fail")[..],
     ];
-    let plan = ["rulebook", "plan", "second", "--dir", "ledger"];
-    assert_contains(&ledger.place.done(&plan), &expected);
+    let plan = "rulebook plan second --dir ledger";
+    assert_contains(&ledger.place.done(plan), &expected);
 }
 
 #[test]
@@ -430,7 +428,7 @@ fn after_an_upgrade_the_same_file_corrects_the_time_zone_and_protects_the_record
     const UNPROTECTED: &str = "approved before format 7";
 
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice", "--format", "6"]);
+    let _dev = Dev::start(&place, "--names alice --format 6");
     place.write("rulebook.toml", FILE);
     let run = |line: &str| {
         let words = line.split(' ').chain(["--dir", "ledger/alice"]);

@@ -7,8 +7,8 @@ use crate::support::{Dev, Place, code, err};
 
 /// Runs a command on the ledger, checks its exit code, and returns its standard error.
 fn run(place: &Place, line: &str, exit: i32) -> String {
-    let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
-    let output = place.run(&words);
+    let line = format!("{line} --dir ledger");
+    let output = place.run(&line);
     assert_eq!(code(&output), exit, "{line}: {}", err(&output));
     err(&output)
 }
@@ -20,7 +20,7 @@ fn says(place: &Place, line: &str, exit: i32, expected: &str) {
 /// Returns the messages of the rules that `space show` prints with these arguments.
 fn shown(place: &Place, arguments: &str) -> Vec<String> {
     let line = format!("space show {arguments} --dir ledger");
-    let text = place.done(&Vec::from_iter(line.split(' ')));
+    let text = place.done(&line);
     let lines = text.lines().filter_map(|line| line.strip_prefix('"'));
     let messages = lines.filter_map(|line| Some(line.split_once('"')?.0.to_owned()));
     messages.collect()
@@ -29,7 +29,7 @@ fn shown(place: &Place, arguments: &str) -> Vec<String> {
 #[test]
 fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let _dev = Dev::start(&place, "--names alice,bob");
     let (positive, small) = ("positive = 'new > 0'\r\n", "small = 'new < 10'\r\n");
     for (name, text) in [
         ("one rule", format!("\u{feff}{positive}")),
@@ -81,14 +81,14 @@ fn only_a_vote_erases_against_a_rule(place: &Place) {
 
 fn a_claimed_space_gets_its_writers_after_its_rules(place: &Place) {
     let create = "space create c/ --writers bob --evict --rules one --as alice --dir ledger";
-    let space = place.json(&Vec::from_iter(create.split(' ')));
+    let space = place.json(create);
     assert_eq!(space["writers"], json!(["bob"]));
     says(place, "submit --as bob put c/1 0", 1, "rule");
 
     // If the rules are rejected, the writers must not be able to write without them.
     let create = "space create _tables/alice/ --writers bob --evict --rules one --as alice";
     says(place, create, 1, "bad_rules: only your key may write there");
-    let listed = place.json(&["space", "show", "_tables/", "--dir", "ledger"]);
+    let listed = place.json("space show _tables/ --dir ledger");
     let writers = listed["spaces"][0]["writers"].as_array().expect("a list");
     assert!(!writers.contains(&json!("bob")), "{listed}");
 }
@@ -122,12 +122,12 @@ fn dry_runs_change_nothing(place: &Place) {
     tried("--as alice cas n/1 4 6", 1, "mismatch");
     tried("--as bob put n/1 6", 1, "denied: only alice may write");
     tried("-", 2, "conflicting_options");
-    let events = place.done(&["tail", "--prefix", "n/1", "--dir", "ledger"]);
+    let events = place.done("tail --prefix n/1 --dir ledger");
     assert_eq!(events.matches("\"put\"").count(), 1, "{events}");
 }
 
 fn a_sole_owner_is_told_how_to_start_the_vote(place: &Place) {
-    let history = place.json(&["history", "n/1", "--dir", "ledger"]);
+    let history = place.json("history n/1 --dir ledger");
     let height = &history["entries"][0]["height"];
     let weaken = ["space", "change", "n/", "--rules", "one rule"];
     let refused = place.run(&[&weaken[..], &["--dir", "ledger"]].concat());
@@ -142,14 +142,14 @@ fn a_sole_owner_is_told_how_to_start_the_vote(place: &Place) {
     assert_eq!(shown(place, "n/"), ["positive"]);
     let then = shown(place, &format!("n/ --at {height}"));
     assert_eq!(then, ["positive", "small"]);
-    let listed = place.json(&["space", "show", "n/", "--dir", "ledger"]);
+    let listed = place.json("space show n/ --dir ledger");
     let expected = json!([{"message": "positive", "expression": "new > 0"}]);
     assert_eq!(listed["rules"][0]["rules"], expected);
 
     for (version, has_small) in [(1, true), (2, false)] {
         let rules = shown(place, &format!("n/1 --for-version {version} --proof p"));
         assert_eq!(rules.len(), 1 + usize::from(has_small));
-        let verified = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+        let verified = place.done("verify --genesis ledger/genesis.json --proof p");
         assert!(verified.contains("new > 0"), "{verified}");
         assert_eq!(verified.contains("new < 10"), has_small, "{verified}");
     }

@@ -12,13 +12,9 @@ const NAMES: [&str; 4] = ["alice", "bob", "carol", "dave"];
 const DENIED: u64 = 6;
 const NEEDS_VOTE: u64 = 10;
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// The code of what `line` submits.
 fn submit(place: &Place, line: &str) -> u64 {
-    let output = place.run(&words(&format!("submit --dir ledger -o json {line}")));
+    let output = place.run(&format!("submit --dir ledger -o json {line}"));
     let told: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let code = told["result"]["code"].as_u64();
     code.unwrap_or_else(|| panic!("{line}: {}", err(&output)))
@@ -34,7 +30,7 @@ fn genesis(place: &Place, dir: &str) -> (Value, Value) {
 #[test]
 fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_space() {
     let place = Place::new();
-    let json = |line: &str| place.json(&words(line));
+    let json = |line: &str| place.json(line);
     let dev = Dev::start(&place, &["--names", &NAMES.join(",")]);
     assert_eq!(genesis(&place, "ledger"), (json!(4), json!("records")));
     assert_eq!(
@@ -67,7 +63,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     assert_eq!(listed["what"], format!("application {looser}"));
 
     json("checkpoint now --dir ledger/alice");
-    place.agree(&["--dir", "ledger"], NAMES.len());
+    place.agree("--dir ledger", NAMES.len());
     assert_eq!(dev.0.end("INT"), Some(0));
     // One starts from its tables, the other from the snapshot.
     fs::remove_dir_all(place.path("ledger/bob/data/tables")).expect("removed");
@@ -91,7 +87,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     let in_vain = "space change i/ --add-writers nobody --vote --dir ledger";
     place.refuses(in_vain, "bad_rules");
 
-    place.agree(&["--dir", "ledger"], NAMES.len());
+    place.agree("--dir ledger", NAMES.len());
     assert_eq!(dev.0.end("INT"), Some(0));
     for member in NAMES {
         json(&format!(
@@ -103,14 +99,14 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
 #[test]
 fn format_1_has_no_named_clients_and_its_successor_stays_so() {
     let place = Place::new();
-    let dev = Dev::start(&place, &words("--format 1 --members 1"));
+    let dev = Dev::start(&place, "--format 1 --members 1");
     assert_eq!(genesis(&place, "ledger"), (json!(1), json!("kv")));
     place.refuses(
         "client add billing --dir ledger",
         "needs_newer_format: format 1",
     );
     // Without the document it is the member that says so.
-    let settings = place.json(&words("config print --dir ledger/member-0"));
+    let settings = place.json("config print --dir ledger/member-0");
     let api = settings["listen_api"].as_str().expect("an address");
     let blind = format!("client add billing --dir ledger/member-0 --api http://{api}");
     place.refuses(&blind, "invalid: format 1");
@@ -118,11 +114,9 @@ fn format_1_has_no_named_clients_and_its_successor_stays_so() {
     let dev = Dev::start(&place, &[]);
     assert_eq!(submit(&place, "put a b"), 0);
     assert_eq!(dev.0.end("INT"), Some(0));
-    let founder = place.done(&words("key generate --dir new"));
+    let founder = place.done("key generate --dir new");
     place.write("new.json", founder);
-    place.done(&words(
-        "restore --dir ledger/member-0 --founder new.json --out new/genesis.json",
-    ));
+    place.done("restore --dir ledger/member-0 --founder new.json --out new/genesis.json");
     assert_eq!(genesis(&place, "new"), (json!(1), json!("kv")));
 }
 
@@ -148,9 +142,7 @@ fn members_are_called_as_asked_or_nothing_is_made() {
         place.refuses(&format!("init --dir ledger {flags}"), says);
         assert!(!place.path("ledger").exists(), "{flags}");
     }
-    place.done(&words(
-        "init --dir ledger --names alice,bob --application kv",
-    ));
+    place.done("init --dir ledger --names alice,bob --application kv");
     assert_eq!(genesis(&place, "ledger"), (json!(4), json!("kv")));
     assert!(place.path("ledger/bob/member.toml").exists());
     place.refuses("start --dir ledger", "whole_ledger: ledger/alice");

@@ -23,7 +23,7 @@ fields = { status = 'text', price = { type = 'text', optional = true, readers = 
 
 fn adopt_rulebook(place: &Place) {
     place.write("rulebook.toml", RULEBOOK);
-    place.done(&["rulebook", "propose", "rulebook.toml", "--dir", DIR]);
+    place.done(&format!("rulebook propose rulebook.toml --dir {DIR}"));
 }
 
 fn put(value: &str) -> Value {
@@ -67,7 +67,7 @@ fn submit(place: &Place, body: &[u8]) -> Vec<Value> {
 #[test]
 fn a_plain_private_field_gets_into_no_block() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let _dev = Dev::start(&place, "--names alice");
     adopt_rulebook(&place);
 
     let set = |fields, expected| {
@@ -103,7 +103,7 @@ fn a_plain_private_field_gets_into_no_block() {
     let bundle = [group(&place, 3, &[SLIP]), group(&place, 4, &[PUBLIC])];
     assert_eq!(submit(&place, &bundle.concat()), ["undeclared", "done"]);
 
-    let events = place.done(&["tail", "--from", "0", "--dir", DIR]);
+    let events = place.done(&format!("tail --from 0 --dir {DIR}"));
     assert!(events.contains("invoices/1"), "{events}");
     assert!(!events.contains(SECRET), "{events}");
 }
@@ -111,13 +111,13 @@ fn a_plain_private_field_gets_into_no_block() {
 #[test]
 fn a_retry_is_answered_after_its_field_has_become_private() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let _dev = Dev::start(&place, "--names alice");
     let named = |value| json!({ "id": "first", "operation": put(value) });
     let (_, first) = place.post(DIR, &named(SLIP));
     let signed = group(&place, 1, &[SLIP]);
     assert_eq!(submit(&place, &signed), ["done"]);
 
-    place.done(&["submit", "del", "invoices/1", "--dir", DIR]);
+    place.done(&format!("submit del invoices/1 --dir {DIR}"));
     adopt_rulebook(&place);
 
     let (status, again) = place.post(DIR, &named(SLIP));
@@ -132,10 +132,10 @@ fn a_retry_is_answered_after_its_field_has_become_private() {
 #[test]
 fn a_write_before_the_last_approval_gets_into_no_block() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let _dev = Dev::start(&place, "--names alice,bob");
     let rulebook = format!("members = ['alice', 'bob']\n{RULEBOOK}");
     place.write("rulebook.toml", rulebook);
-    place.done(&["rulebook", "propose", "rulebook.toml", "--dir", DIR]);
+    place.done(&format!("rulebook propose rulebook.toml --dir {DIR}"));
 
     // A member refuses nothing until it has executed the proposal.
     let request = json!({ "signer": "alice", "operation": put(SLIP) }).to_string();
@@ -148,6 +148,6 @@ fn a_write_before_the_last_approval_gets_into_no_block() {
     }
     assert_eq!(submit(&place, &group(&place, 1, &[SLIP])), ["undeclared"]);
 
-    let events = place.done(&["tail", "--from", "0", "--dir", DIR]);
+    let events = place.done(&format!("tail --from 0 --dir {DIR}"));
     assert!(!events.contains(SECRET), "{events}");
 }

@@ -24,7 +24,7 @@ const WRITES: usize = 60;
 /// A ledger of four of which the first three run.
 fn three_of_four() -> (Place, Vec<Running>) {
     let place = Place::new();
-    place.found(&["--members", "4"]);
+    place.found("--members 4");
     let running = MEMBERS[..3].iter().map(|dir| place.launch(dir, &[]));
     let running = running.collect();
     place.until("a quorum", || {
@@ -128,7 +128,7 @@ fn who_is_behind_is_not_ready_and_gives_no_old_answer() {
 #[test]
 fn a_hangup_ends_no_member() {
     let place = Place::new();
-    place.found(&["--members", "1"]);
+    place.found("--members 1");
     let member = place.start(MEMBERS[0]);
     for _ in 0..2 {
         signal("HUP", member.0.id());
@@ -145,7 +145,7 @@ fn a_hangup_ends_no_member() {
 #[test]
 fn a_changed_byte_in_the_tables_is_named_once_and_costs_no_event() {
     let place = Place::new();
-    place.found(&["--members", "1"]);
+    place.found("--members 1");
     let settings = place.path("ledger/member-0/member.toml");
     let text = fs::read_to_string(&settings).expect("its settings");
     fs::write(&settings, text.replace("\"sled\"", "\"redb\"")).expect("written");

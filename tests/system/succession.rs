@@ -13,15 +13,11 @@ struct Ledger {
     place: Place,
 }
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 impl Ledger {
     /// Starts the founders, and also returns what `init` printed on standard error.
     fn found(names: &str) -> (Self, String) {
         let (place, running) = (Place::new(), BTreeMap::new());
-        let init = place.run(&words(&format!("init --dir . --names {names}")));
+        let init = place.run(&format!("init --dir . --names {names}"));
         assert_eq!(code(&init), 0, "{}", err(&init));
         let mut ledger = Self { running, place };
         names.split(',').for_each(|name| ledger.start(name));
@@ -40,7 +36,7 @@ impl Ledger {
     /// Runs a command for the member `name`, and returns its result and its standard error.
     fn run(&self, name: &str, line: &str) -> (Value, String) {
         let line = format!("{line} --dir {name} -o json --timeout 120");
-        let output = self.place.run(&words(&line));
+        let output = self.place.run(&line);
         assert_eq!(code(&output), 0, "{line}: {}", err(&output));
         (
             serde_json::from_slice(&output.stdout).expect("JSON"),
@@ -99,14 +95,14 @@ impl Ledger {
     }
 
     fn log_at(&self, name: &str) -> String {
-        self.place.done(&["member", "log", "--dir", name])
+        self.place.done(&format!("member log --dir {name}"))
     }
 
     fn admit(&mut self, name: &str) {
         let last = self.running.keys().last().expect("a member");
         let join = format!("member join {}", self.through(last));
         self.refuses(name, &join, "not_listed: member invite");
-        let file = self.place.done(&["key", "show", "--dir", name]);
+        let file = self.place.done(&format!("key show --dir {name}"));
         self.place.write("new.json", file);
         for (number, voter) in self.running.keys().enumerate() {
             self.run(voter, "member invite new.json");
@@ -156,10 +152,10 @@ impl Ledger {
     /// Waits until every member is healthy and has the first write.
     fn is_whole(&self) {
         for name in self.running.keys() {
-            let check = || self.place.run(&["status", "--check", "--dir", name]);
+            let check = || self.place.run(&format!("status --check --dir {name}"));
             self.place
                 .until("a healthy member", || (code(&check()) == 0).then_some(()));
-            assert_eq!(self.place.done(&["get", "first", "--dir", name]), "1\n");
+            assert_eq!(self.place.done(&format!("get first --dir {name}")), "1\n");
         }
     }
 }
@@ -182,7 +178,7 @@ fn a_ledger_outlives_the_keys_and_addresses_of_all_its_founders() {
     // An open ballot on Bob's removal stops the replacement after the member has the new key.
     ledger.run("alice", "member remove bob");
     ledger.refuses("bob", "member identity", "under_ballot: ballot");
-    let check = ledger.place.run(&words("status --check --dir bob"));
+    let check = ledger.place.run("status --check --dir bob");
     assert!(String::from_utf8_lossy(&check.stdout).contains("identity key is unfinished"));
     ledger.run("bob", "ballot reject bob");
     assert!(
@@ -219,7 +215,7 @@ fn a_ledger_outlives_the_keys_and_addresses_of_all_its_founders() {
     ledger.place.until("members that have pruned", || {
         ledger.run("alice", "checkpoint now");
         let has_pruned =
-            |name: &String| code(&ledger.place.run(&["block", "1", "--dir", name])) == 1;
+            |name: &String| code(&ledger.place.run(&format!("block 1 --dir {name}"))) == 1;
         ledger.running.keys().all(has_pruned).then_some(())
     });
     ledger.admit("dave");
@@ -253,7 +249,7 @@ fn four_members_survive_what_ends_a_ledger_of_three() {
         ledger.remains(voter, "member remove south-2", "ballot approve");
     }
     ledger.place.until("a member that is missed", || {
-        let check = ledger.place.run(&words("status --check --dir north"));
+        let check = ledger.place.run("status --check --dir north");
         String::from_utf8_lossy(&check.stdout)
             .contains("unreachable")
             .then_some(())

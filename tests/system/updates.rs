@@ -35,7 +35,7 @@ fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
 #[test]
 fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "maker,haulier"]);
+    let _dev = Dev::start(&place, "--names maker,haulier");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
 
     place.write("rules.toml", RULES);
@@ -70,7 +70,7 @@ fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {
 #[ignore = "long: writes the largest result"]
 fn the_largest_result_is_stored_proved_and_read_after_a_restart() {
     let place = Place::new();
-    let dev = Dev::start(&place, &["--names", "maker"]);
+    let dev = Dev::start(&place, "--names maker");
 
     // On a busy machine, an unoptimised build needs more than the default time for such a result.
     let done = |place: &Place, line: &str| done(place, &format!("--timeout 300 {line}"));
@@ -86,7 +86,7 @@ fn the_largest_result_is_stored_proved_and_read_after_a_restart() {
     done(&place, "submit --as maker --proof p set --under big/ n:=1");
     let proof = fs::metadata(place.path("p")).expect("a proof");
     assert!(proof.len() > 4_000_000, "it has the result in hex");
-    place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+    place.done("verify --genesis ledger/genesis.json --proof p");
 
     assert_eq!(dev.0.end("INT"), Some(0));
     let _dev = Dev::start(&place, &[]);
@@ -172,7 +172,7 @@ fn hand_over(place: &Place, count: usize) {
     assert_eq!(done(place, &line).trim(), id, "a retry is not tried again");
 
     done(place, &format!("agreement show {id} --proof p"));
-    let proved = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+    let proved = place.done("verify --genesis ledger/genesis.json --proof p");
     assert_contains(&proved, &["(executed)", title, "holder: maker → haulier"]);
 
     let changes = done(

@@ -16,15 +16,11 @@ use serde_json::{Value, json};
 
 use crate::support::{Dev, Place, check_history, err};
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Waits until the member `name` reports that exactly the `expected` upgrades wait for its consent.
 fn until_waiting(place: &Place, name: &str, expected: &Value) {
     let line = format!("status --check -o json --dir ledger/{name}");
     place.until(&format!("{expected} waits for {name}"), || {
-        let verdict: Value = serde_json::from_slice(&place.run(&words(&line)).stdout).ok()?;
+        let verdict: Value = serde_json::from_slice(&place.run(&line).stdout).ok()?;
         (verdict["health"]["waiting"]["upgrades"] == *expected).then_some(())
     });
 }
@@ -33,20 +29,17 @@ fn until_waiting(place: &Place, name: &str, expected: &Value) {
 fn assert_closed(place: &Place) {
     let put = "submit --dir ledger/alice --key billing put notes/1 hello";
     place.refuses(put, "not_listed: client add NAME");
-    place.done(&words("client add billing --dir ledger/alice"));
-    place.done(&words(put));
-    place.done(&words("client revoke billing --dir ledger/alice"));
+    place.done("client add billing --dir ledger/alice");
+    place.done(put);
+    place.done("client revoke billing --dir ledger/alice");
     place.refuses(put, "not_listed: this key of alice/billing was revoked");
 }
 
 #[test]
 fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     let place = Place::new();
-    let json = |line: &str| place.json(&words(line));
-    let dev = Dev::start(
-        &place,
-        &words("--names alice,bob --format 2 --application kv"),
-    );
+    let json = |line: &str| place.json(line);
+    let dev = Dev::start(&place, "--names alice,bob --format 2 --application kv");
     let close = "member client admit members --dir ledger";
     place.refuses(close, "needs_newer_format: needs format 3");
     let too_new = "upgrade consent --format 200 --dir ledger/alice";
@@ -79,21 +72,21 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     let done = json("upgrade consent --format 3 --dir ledger/bob");
     assert_eq!(done["rules"], json!({"format": 3, "revision": 0}));
     until_waiting(&place, "bob", &json!([]));
-    place.done(&words("submit --dir ledger put greeting hello"));
+    place.done("submit --dir ledger put greeting hello");
     assert_eq!(json(close)["result"], "done");
-    place.agree(&["--dir", "ledger"], 2);
+    place.agree("--dir ledger", 2);
     assert_closed(&place);
 
-    let events = place.done(&words("tail --dir ledger --from 0"));
+    let events = place.done("tail --dir ledger --from 0");
     for label in ["consent to format 3  announced", "switch to format 3  done"] {
         assert!(events.contains(label), "{events}");
     }
-    place.done(&words("client add shop --dir ledger/alice"));
-    place.agree(&["--dir", "ledger"], 2);
+    place.done("client add shop --dir ledger/alice");
+    place.agree("--dir ledger", 2);
     assert_eq!(dev.0.end("INT"), Some(0));
     let founder = json("key generate --dir new").to_string();
     place.write("new.json", founder);
-    let restore = place.run(&words("restore --dir ledger/alice --founder new.json"));
+    let restore = place.run("restore --dir ledger/alice --founder new.json");
     assert!(err(&restore).contains("client restore"), "{restore:?}");
     assert!(err(&restore).contains("can execute twice"), "{restore:?}");
 }
@@ -101,35 +94,35 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
 #[test]
 fn a_new_ledger_admits_only_members_and_their_clients() {
     let place = Place::new();
-    place.done(&words("init --dir ledger --names alice"));
+    place.done("init --dir ledger --names alice");
     place.open_api("ledger/alice");
     let text = place.read("ledger/genesis.json");
     let genesis: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(genesis["parameters"]["clients"], "members");
     let _member = place.start("ledger/alice");
     let create = "space create notes/ --writers everybody --as alice --dir ledger/alice";
-    place.done(&words(create));
+    place.done(create);
     assert_closed(&place);
 
     // A stranger needs an invitation, which fixes its name.
-    let key = place.json(&words("key generate --dir delta"))["identity"].clone();
+    let key = place.json("key generate --dir delta")["identity"].clone();
     let key = key.as_str().expect("an identity key");
-    let status = place.json(&words("status --dir ledger/alice"));
+    let status = place.json("status --dir ledger/alice");
     let api = status["members"][0]["api"].as_str().expect("an address");
     let join = format!("member join --dir delta --genesis ledger/genesis.json --api {api}");
     place.refuses(&join, "not_listed: allowlist");
     let invite = format!("member invite {key} --dir ledger/alice --name");
     place.refuses(&format!("{invite} a/b"), "invalid_name");
-    place.done(&words(&format!("{invite} dave")));
+    place.done(&format!("{invite} dave"));
     place.refuses(&join, "invited_under_other_name");
-    place.done(&words(&format!("{join} --name dave")));
+    place.done(&format!("{join} --name dave"));
 }
 
 #[test]
 fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
     let place = &Place::new();
-    let json = |line: &str| place.json(&words(line));
-    let _dev = Dev::start(place, &words("--members 2 --format 6"));
+    let json = |line: &str| place.json(line);
+    let _dev = Dev::start(place, "--members 2 --format 6");
     for space in ["orders/", "people/ --forgettable"] {
         json(&format!(
             "space create {space} --writers everybody --dir ledger"
@@ -173,7 +166,7 @@ fn a_ledger_moves_from_format_6_to_7_while_a_client_writes() {
     let (status, problem) = place.post("ledger/member-0", &stray);
     assert_eq!((status, &problem["code"]), (422, &json!("undeclared")));
 
-    place.agree(&["--dir", "ledger"], 2);
+    place.agree("--dir ledger", 2);
     check_history(place, 2, &results);
 }
 
@@ -189,8 +182,8 @@ fn fill(place: &Place, prefix: &str) {
 #[test]
 fn an_idle_ledger_converts_its_records_and_its_old_proofs_still_verify() {
     let place = &Place::new();
-    let run = |line: &str| place.done(&words(line));
-    let dev = Dev::start(place, &words("--members 1 --format 6"));
+    let run = |line: &str| place.done(line);
+    let dev = Dev::start(place, "--members 1 --format 6");
     run("space create orders/ --writers everybody --dir ledger");
     fill(place, "orders/");
     run("get orders/7 --proof old.proof --dir ledger");
@@ -198,7 +191,7 @@ fn an_idle_ledger_converts_its_records_and_its_old_proofs_still_verify() {
     run("upgrade consent --dir ledger");
     place.until_converted();
     run("get orders/7 --proof new.proof --dir ledger");
-    let (height, _) = place.agree(&["--dir", "ledger"], 1);
+    let (height, _) = place.agree("--dir ledger", 1);
     assert!(height > 40, "the conversion has made no blocks: {height}");
     assert_eq!(dev.0.end("INT"), Some(0));
 
@@ -230,11 +223,11 @@ async fn submit_future_switch(place: &Place) {
 #[tokio::test]
 async fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_to_install() {
     let place = Place::new();
-    let dev = Dev::start(&place, &["--names", "alice"]);
+    let dev = Dev::start(&place, "--names alice");
     submit_future_switch(&place).await;
     let assert_paused = || {
         let note = place.until("a pause", || {
-            let output = place.run(&words("status --dir ledger/alice -o json"));
+            let output = place.run("status --dir ledger/alice -o json");
             let status: Value = serde_json::from_slice(&output.stdout).ok()?;
             let member = &status["members"][0];
             let note = member["note"].as_str()?.to_owned();
@@ -249,9 +242,7 @@ async fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_t
     };
     assert_paused();
     assert_eq!(dev.0.end("INT"), Some(0));
-    place.done(&words(
-        "verify --genesis ledger/genesis.json --dir ledger/alice",
-    ));
+    place.done("verify --genesis ledger/genesis.json --dir ledger/alice");
     let _member = place.start("ledger/alice");
     assert_paused();
 }

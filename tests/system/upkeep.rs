@@ -40,7 +40,7 @@ fn files(place: &Place, extension: &str) -> Vec<PathBuf> {
 fn a_damaged_segment_is_replaced_and_a_failing_snapshot_is_reported() {
     let place = Place::new();
     let init = "dev --no-start --members 1 --dir ledger --checkpoint-blocks 8 --segment-bytes 4096";
-    place.done(&init.split(' ').collect::<Vec<_>>());
+    place.done(init);
     let _member = place.start(DIR);
     // The values on both sides keep the marked one out of the segments that change.
     for (key, text) in [("a", "before "), ("b", MARK), ("c", "after ")] {

@@ -10,7 +10,7 @@ use serde_json::Value;
 const FOUNDER: [&str; 2] = ["--dir", "ledger/member-0"];
 
 fn view(ledger: &Ledger) -> u64 {
-    let list = ledger.done(&["member", "list"]);
+    let list = ledger.done("member list");
     list["view"].as_u64().expect("a view")
 }
 
@@ -42,15 +42,13 @@ fn a_member_that_asks_for_a_fresh_key_gets_one_with_the_next_view() {
         );
         before = key(&ledger);
     }
-    let log = ledger.done(&["member", "log"]);
+    let log = ledger.done("member log");
     let deeds = log["history"].as_array().expect("a trail").iter();
     let wanted = deeds.filter(|entry| entry["what"] == "key_wanted");
     assert_eq!(wanted.count(), 2, "{log:#}");
-    ledger.place.fails(
-        &["key", "rotate"],
-        2,
-        "needs_member_dir: --dir ledger/member-0",
-    );
+    ledger
+        .place
+        .fails("key rotate", 2, "needs_member_dir: --dir ledger/member-0");
 }
 
 #[test]
@@ -63,23 +61,17 @@ fn members_change_their_address_and_the_rules() {
     assert_eq!(member["addresses"][0], "127.0.49.2:7100");
     let log = founder(&["member", "log"]).to_string();
     assert!(log.contains("127.0.49.2:7100"), "{log}");
-    let again = [
-        "member",
-        "address",
-        "127.0.49.2:7100",
-        "--dir",
-        "ledger/member-0",
-    ];
-    assert_eq!(ledger.done(&again)["result"], "done");
-    let bad = ["member", "address", "nowhere", "--dir", "ledger/member-0"];
-    ledger.place.fails(&bad, 2, "invalid_address");
+    let again = "member address 127.0.49.2:7100 --dir ledger/member-0";
+    assert_eq!(ledger.done(again)["result"], "done");
+    let bad = "member address nowhere --dir ledger/member-0";
+    ledger.place.fails(bad, 2, "invalid_address");
 
     let told = founder(&["member", "parameters", "--rotation-blocks", "24"]);
     assert_eq!(
         (&told["result"], &told["votes_needed"]),
         (&"open".into(), &3.into())
     );
-    let list = ledger.done(&["member", "list"]);
+    let list = ledger.done("member list");
     let what = list["ballots"][0]["what"]
         .as_str()
         .expect("what is voted on");
@@ -88,22 +80,15 @@ fn members_change_their_address_and_the_rules() {
         "{what}"
     );
     ledger.vote("approve", list["ballots"][0]["id"].as_str().expect("an id"));
-    let list = ledger.done(&["member", "list"]);
+    let list = ledger.done("member list");
     assert_eq!(list["parameters"]["rotation_blocks"], 24);
     assert_eq!(list["clients_count"], Value::Null);
-    let bad = [
-        "member",
-        "parameters",
-        "--rotation-blocks",
-        "3",
-        "--dir",
-        "ledger/member-0",
-    ];
+    let bad = "member parameters --rotation-blocks 3 --dir ledger/member-0";
     ledger
         .place
-        .fails(&bad, 2, "out_of_range: rotation_blocks must be 0 or 8");
+        .fails(bad, 2, "out_of_range: rotation_blocks must be 0 or 8");
     ledger.place.fails(
-        &["member", "parameters", "--dir", "ledger"],
+        "member parameters --dir ledger",
         2,
         "invalid_arguments: required",
     );
@@ -116,16 +101,16 @@ fn members_weigh_each_other_and_the_trail_says_who_did_what() {
     let founder = |words: &[&str]| ledger.done(&[words, &FOUNDER].concat());
     let id = ledger.id("member-1");
     founder(&["member", "weight", &id, "3"]);
-    let list = ledger.done(&["member", "list"]);
+    let list = ledger.done("member list");
     assert_eq!(list["ballots"][0]["what"], "weight 3");
     ledger.vote("approve", list["ballots"][0]["id"].as_str().expect("an id"));
     assert_eq!(listed(&ledger, "member-1")["weight"], 3);
-    let heavy = ["member", "weight", &id, "300", "--dir", "ledger/member-0"];
+    let heavy = format!("member weight {id} 300 --dir ledger/member-0");
     ledger.place.fails(&heavy, 1, "invalid_weight");
 
-    let client = ["member", "client", "admit", &id, "--dir", "ledger/member-0"];
+    let client = format!("member client admit {id} --dir ledger/member-0");
     ledger.place.fails(&client, 1, "clients_open");
-    let log = ledger.done(&["member", "log", "--member", &id]);
+    let log = ledger.done(&format!("member log --member {id}"));
     let entries = log["history"].as_array().expect("a trail");
     assert!(entries.iter().any(|entry| entry["what"] == "weight 3"));
     assert!(
@@ -139,31 +124,24 @@ fn members_weigh_each_other_and_the_trail_says_who_did_what() {
 fn a_file_convicts_nobody_unless_it_holds_evidence_that_does() {
     let ledger = Ledger::with_members(consortium_testing::members(), 0);
     let file = ledger.place.path("evidence");
-    let words = [
-        "member",
-        "convict",
-        "--evidence",
-        "evidence",
-        "--dir",
-        "ledger/member-0",
-    ];
-    ledger.place.fails(&words, 1, "file_not_found: evidence");
+    let line = "member convict --evidence evidence --dir ledger/member-0";
+    ledger.place.fails(line, 1, "file_not_found: evidence");
     std::fs::write(&file, "00ff").expect("written");
     ledger
         .place
-        .fails(&words, 1, "invalid_evidence: faults -o json > FILE");
+        .fails(line, 1, "invalid_evidence: faults -o json > FILE");
     std::fs::write(&file, r#"{"members": []}"#).expect("written");
     ledger
         .place
-        .fails(&words, 1, "invalid_evidence: contains no evidence");
+        .fails(line, 1, "invalid_evidence: contains no evidence");
 }
 
 #[test]
 fn a_member_goes_on_under_a_fresh_identity_in_another_folder() {
     let mut ledger = Ledger::start(0);
     ledger.write(1);
-    let words = ["member", "identity", "heir", "--dir", "ledger/member-3"];
-    let told = ledger.done(&words);
+    let line = "member identity heir --dir ledger/member-3";
+    let told = ledger.done(line);
     assert_eq!(
         (&told["operation"], &told["result"]),
         (&"identity".into(), &"done".into())
@@ -174,7 +152,7 @@ fn a_member_goes_on_under_a_fresh_identity_in_another_folder() {
     ledger
         .running
         .push(("heir".into(), ledger.place.start("heir")));
-    let id = ledger.place.json(&["config", "check", "--dir", "heir"])["member"].clone();
+    let id = ledger.place.json("config check --dir heir")["member"].clone();
     let is_in = |members: &[Value]| {
         members
             .iter()

@@ -112,9 +112,9 @@ fn an_old_secret_is_in_no_memory_of_a_member_that_runs() {
 #[test]
 fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1"]);
-    place.done(&["key", "rotate", "--dir", "ledger/member-0"]);
-    let settings = place.json(&["config", "print", "--dir", "ledger/member-0"]);
+    let _dev = Dev::start(&place, "--members 1");
+    place.done("key rotate --dir ledger/member-0");
+    let settings = place.json("config print --dir ledger/member-0");
     let address = settings["listen_api"].as_str().expect("an address");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let http = consortium_testing::http();
@@ -123,7 +123,7 @@ fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
         let body = runtime.block_on(async { request.send().await?.json::<Value>().await });
         body.expect("a JSON response")
     };
-    let put = place.json(&["submit", "--dir", "ledger", "put", "order", "due"]);
+    let put = place.json("submit --dir ledger put order due");
     let client = put["client"].as_str().expect("a key");
     let sequence = put["sequence"].to_string().replace('"', "");
     for path in [
@@ -135,7 +135,7 @@ fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
     ] {
         // Two responses are equal only if no block is certified between them.
         place.until(path, || {
-            place.done(&["submit", "--dir", "ledger", "put", "other", "1"]);
+            place.done("submit --dir ledger put other 1");
             let mut expected = get(path);
             let steps = match expected.get_mut("proof") {
                 Some(proof) => proof.as_object_mut()?.remove("views")?,
@@ -150,9 +150,9 @@ fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
 fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proofs() {
     let place = Place::new();
     // From format 4, one member cannot rotate its key this often.
-    let options = ["--members", "1", "--rotation-blocks", "8", "--format", "3"];
-    let _dev = Dev::start(&place, &options);
-    let run = |line: &str| place.json(&Vec::from_iter(line.split(' ')));
+    let options = "--members 1 --rotation-blocks 8 --format 3";
+    let _dev = Dev::start(&place, options);
+    let run = |line: &str| place.json(&line);
     let remembered = || {
         let file = fs::read_dir(place.path("home/views")).ok()?.next()?.ok()?;
         serde_json::from_slice::<Vec<Step>>(&fs::read(file.path()).ok()?).ok()
@@ -174,7 +174,7 @@ fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proof
         "tail --from 0 --prefix order",
     ] {
         let line = format!("--dir ledger {command} --proof saved.proof");
-        place.done(&Vec::from_iter(line.split(' ')));
+        place.done(&line);
         let report = run("verify --genesis ledger/genesis.json --proof saved.proof");
         assert!(report["views"].as_u64() > Some(9), "{command}: {report}");
         fs::remove_file(place.path("saved.proof")).expect("it was written");
@@ -191,9 +191,9 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     ledger.write(1);
 
     // Two commands and a start.
-    let genesis = ["--genesis", "ledger/genesis.json"];
-    ledger.done(&[&["member", "join", "--dir", "delta"][..], &genesis].concat());
-    let list = ledger.done(&["member", "list"]);
+    let genesis = "--genesis ledger/genesis.json";
+    ledger.done(&format!("member join --dir delta {genesis}"));
+    let list = ledger.done("member list");
     let shown = list["ballots"][0]["description"].as_str().expect("words");
     assert!(shown.contains("at the address \"127.0.0.1:"), "{shown}");
     let ballot = list["ballots"][0]["id"].as_str().expect("a ballot");
@@ -220,7 +220,7 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     let delta = ledger.id("delta");
     let mut gone = ledger.stop("delta");
     for (name, _) in &ledger.running {
-        if ledger.done(&["member", "remove", &delta, "--dir", name])["result"] == "done" {
+        if ledger.done(&format!("member remove {delta} --dir {name}"))["result"] == "done" {
             break;
         }
     }
@@ -243,13 +243,13 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     gone.kill();
     // Its note advises this, which must replace the key that it has erased.
     let member = ledger.api("ledger/member-0");
-    let join = ["member", "join", "--dir", "delta", "--api", &member];
+    let join = format!("member join --dir delta --api {member}");
     ledger.place.done(&join);
     assert_ne!(secret(&ledger.place.path(&key("delta"))), joined);
 
     wipe_and_take_back(&mut ledger, "ledger/member-3", "member-3");
     ledger.settle();
-    let history = ledger.done(&["member", "list", "--history"]);
+    let history = ledger.done("member list --history");
     assert!(!history["history"].as_array().expect("a trail").is_empty());
     for (_, member) in ledger.running {
         assert_eq!(member.end("TERM"), Some(0));
@@ -260,11 +260,11 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
 fn wipe_and_take_back(ledger: &mut Ledger, name: &str, called: &str) {
     ledger.stop(name).kill();
     fs::remove_dir_all(ledger.place.path(&format!("{name}/data"))).expect("wiped");
-    let refused = ledger.place.run(&["start", "--dir", name]);
-    assert_eq!(code(&refused), 1);
-    assert_error(&err(&refused), "data_lost: rejoin");
+    ledger
+        .place
+        .fails(&format!("start --dir {name}"), 1, "data_lost: rejoin");
     let pin = newest_pin(ledger);
-    ledger.done(&["rejoin", "--dir", name, "--pin", &pin]);
+    ledger.done(&format!("rejoin --dir {name} --pin {pin}"));
     let settings = fs::read_to_string(ledger.place.path(&format!("{name}/member.toml")));
     let line = format!("pin = \"{pin}\"");
     assert!(
@@ -287,16 +287,8 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
         .map(|number| ledger.api(&format!("ledger/member-{number}")))
         .collect();
     let others = others.join(",");
-    let words = [
-        "rejoin",
-        "--dir",
-        name,
-        "--api",
-        &others,
-        "--replace-data",
-        "--start",
-    ];
-    let refused = ledger.place.run(&words);
+    let line = format!("rejoin --dir {name} --api {others} --replace-data --start");
+    let refused = ledger.place.run(&line);
     let process = ledger.running[3].1.0.id();
     let said = format!("member_running: process {process} is using {name}/data");
     assert_eq!(code(&refused), 1);
@@ -310,12 +302,12 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     let settings = fs::read_to_string(path("member.toml")).expect("settings");
     let settings = settings.replace("data = \"data\"", "data = \"disk\"");
     fs::write(path("member.toml"), settings).expect("written");
-    let closed = ["rejoin", "--dir", name, "--replace-data", "--start"];
+    let closed = format!("rejoin --dir {name} --replace-data --start");
     assert_ne!(code(&ledger.place.run(&closed)), 0, "no member answers");
     assert!(path("disk/log").is_dir(), "and nothing is moved");
 
     let talk = File::create(ledger.place.log_file(name)).expect("a file");
-    let mut command = ledger.place.program(&words);
+    let mut command = ledger.place.program(&line);
     let started = command.stdout(Stdio::null()).stderr(talk).spawn();
     let running = Running(started.expect("it starts"));
     serves(&ledger, name);
@@ -335,14 +327,14 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
 
 /// The newest view that members prove, as a pin.
 fn newest_pin(ledger: &Ledger) -> String {
-    let report = ledger.done(&["verify", "--views", "--genesis", "ledger/genesis.json"]);
+    let report = ledger.done("verify --views --genesis ledger/genesis.json");
     let digest = report["digest"].as_str().expect("a digest");
     format!("{}:{digest}", report["view"]["id"])
 }
 
 fn serves(ledger: &Ledger, name: &str) {
     ledger.place.until("a member that serves", || {
-        let status = ledger.place.run(&["status", "--dir", name, "-o", "json"]);
+        let status = ledger.place.run(&format!("status --dir {name} -o json"));
         let status: Value = serde_json::from_slice(&status.stdout).ok()?;
         (status["members"][0]["reachable"] == true).then_some(())
     });
@@ -351,17 +343,16 @@ fn serves(ledger: &Ledger, name: &str) {
 #[test]
 fn what_is_no_pin_is_refused_with_the_form_of_one() {
     let place = Place::new();
-    place.found(&["--members", "1"]);
-    let refused = place.run(&["start", "--dir", "ledger/member-0", "--pin", "7"]);
-    assert_eq!(code(&refused), 2);
-    assert_error(
-        &err(&refused),
+    place.found("--members 1");
+    place.fails(
+        "start --dir ledger/member-0 --pin 7",
+        2,
         "invalid_arguments: '7' is not a valid pin: use VIEW:DIGEST",
     );
     let path = place.path("ledger/member-0/member.toml");
     let text = fs::read_to_string(&path).expect("settings");
     fs::write(&path, text.replace("pin = \"\"", "pin = \"7:abc\"")).expect("written");
-    let refused = place.run(&["start", "--dir", "ledger/member-0"]);
+    let refused = place.run("start --dir ledger/member-0");
     assert_eq!(code(&refused), 1);
     for said in [
         "invalid_config: member.toml",

@@ -8,14 +8,14 @@ const DEALS: &str = "_private/alice/deals/";
 /// Returns the line of the client `name`, which its machine makes without contacting a member.
 fn consent(place: &Place, name: &str, options: &str) -> String {
     let line = format!("client consent alice/{name} --genesis ledger/genesis.json{options}");
-    place.done(&words(&line)).trim().to_owned()
+    place.done(&line).trim().to_owned()
 }
 
 /// Runs a command with only the key of the client `name`, the genesis file and an address.
 fn as_client(place: &Place, name: &str, line: &str) -> std::process::Output {
     let api = url(place, "alice");
     let line = format!("{line} --key {name} --genesis ledger/genesis.json --api {api}");
-    place.run(&words(&line))
+    place.run(&line)
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn a_client_becomes_a_reader_without_a_command_after_its_name_request() {
     let add_reader = |name: &str| format!("space change {DEALS} --add-readers alice/{name}");
     let add = |name: &str, line: &str| {
         let line = format!("client add {name} {line} --reads all --dir {DIR}");
-        let output = place.run(&words(&line));
+        let output = place.run(&line);
         assert_eq!(code(&output), 0, "{}", err(&output));
         err(&output)
     };
@@ -75,7 +75,7 @@ fn two_options_set_both_the_scopes_and_the_limit() {
     let place = &found("alice");
     let _members = start_all(place, "alice");
     let rights = || {
-        let listed = place.json(&words(&format!("client list --dir {DIR}")));
+        let listed = place.json(&format!("client list --dir {DIR}"));
         json!([listed["signers"][1]["may"], listed["signers"][1]["writes"]])
     };
     let refusal = |line: &str| {
@@ -90,7 +90,7 @@ fn two_options_set_both_the_scopes_and_the_limit() {
             &format!("space create {prefix} --writers everybody --as alice"),
         );
     }
-    let added = place.run(&words(&format!("client add shop --writes a/ --dir {DIR}")));
+    let added = place.run(&format!("client add shop --writes a/ --dir {DIR}"));
     assert_eq!(code(&added), 0, "{}", err(&added));
     assert!(err(&added).contains("--reads all --writes a/"));
     assert_eq!(rights(), json!(["read:a/,submit", ["a/"]]));

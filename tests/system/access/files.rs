@@ -100,7 +100,7 @@ fn bad_input_is_rejected_with_its_cause() {
         1,
         "access_config: already a token called 'a'",
     );
-    let exposure = &place.json(&words(&format!("config check --dir {DIR}")))["exposure"];
+    let exposure = &place.json(&format!("config check --dir {DIR}"))["exposure"];
     assert_eq!(
         exposure["tls"]["hosts"],
         json!(["localhost", "127.0.0.1", "::1"])
@@ -257,7 +257,7 @@ fn an_expired_certificate_is_reported_but_does_not_keep_a_member_from_starting()
     place.until("the warning in the status", || {
         late.get("/v1/status").text.contains(cause).then_some(())
     });
-    let status = place.run(&words(&format!("status --dir {DIR}")));
+    let status = place.run(&format!("status --dir {DIR}"));
     let table = String::from_utf8_lossy(&status.stdout);
     assert!(table.contains(cause), "{table}{}", err(&status));
 

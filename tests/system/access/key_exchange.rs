@@ -72,7 +72,7 @@ fn a_dropped_handshake_names_the_setting_that_shortens_it() {
             }
         });
 
-        let mut command = place.program(&["status", "--api", &url]);
+        let mut command = place.program(&format!("status --api {url}"));
         command.env("CONSORTIUM_KEY_EXCHANGE", setting);
         let message = err(&command.output().expect("the program runs"));
         assert!(message.contains("without a proxy"), "{message}");
@@ -88,7 +88,7 @@ fn a_dropped_handshake_names_the_setting_that_shortens_it() {
 fn an_invalid_setting_for_connections_stops_a_command_at_its_start() {
     let place = Place::new();
     for name in ["CONSORTIUM_EXTRA_ROOTS", "CONSORTIUM_KEY_EXCHANGE"] {
-        let output = place.program(&["engines"]).env(name, "not valid").output();
+        let output = place.program("engines").env(name, "not valid").output();
         let output = output.expect("the program runs");
         assert_error(&err(&output), &format!("invalid_config: {name}"));
     }

@@ -12,7 +12,7 @@ use super::*;
 /// Founds a closed ledger whose members, separated by commas, accept its keys.
 pub(crate) fn found(names: &str) -> Place {
     let place = Place::new();
-    place.done(&words(&format!("init --names {names} --dir ledger")));
+    place.done(&format!("init --names {names} --dir ledger"));
     place
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn start_all(place: &Place, names: &str) -> Vec<Running> {
 /// Runs a command on the directory of `member`, and returns its output.
 pub(crate) fn command(place: &Place, line: &str, member: &str) -> String {
     place
-        .done(&words(&format!("{line} --dir ledger/{member}")))
+        .done(&format!("{line} --dir ledger/{member}"))
         .trim()
         .to_owned()
 }
@@ -99,9 +99,7 @@ fn members_admit_exactly_the_named_keys_with_their_current_scopes() {
     let mut members = start_all(place, "alice,bob,carol,dave");
     run(place, "space create a/ --writers everybody --as alice");
     run(place, "submit put a/1 one --as alice");
-    let consent = place.done(&words(
-        "client consent alice/billing --genesis ledger/genesis.json",
-    ));
+    let consent = place.done("client consent alice/billing --genesis ledger/genesis.json");
     for _ in ["first", "repeated"] {
         run(
             place,
@@ -109,7 +107,7 @@ fn members_admit_exactly_the_named_keys_with_their_current_scopes() {
         );
     }
     command(place, "client add erp --may read", "dave");
-    let added = place.run(&words("client add shop --dir ledger/alice"));
+    let added = place.run("client add shop --dir ledger/alice");
     assert!(
         err(&added).contains("no access to the API"),
         "{}",
@@ -152,9 +150,9 @@ fn a_partner_and_its_client_connect_with_their_keys(place: &Place) {
     let urls = ["alice", "bob", "dave"].map(|member| url(place, member));
     let options = "--dir haulier --no-discovery";
     let first = format!("--genesis ledger/genesis.json --api {}", urls.join(","));
-    let applicant = place.json(&words(&format!("member join --partner {options} {first}")));
+    let applicant = place.json(&format!("member join --partner {options} {first}"));
     let key = applicant["key"].as_str().expect("a key");
-    let as_partner = |line: &str| place.run(&words(&format!("{line} {options}")));
+    let as_partner = |line: &str| place.run(&format!("{line} {options}"));
     assert!(!as_partner("get a/1").status.success());
 
     let invite = format!("member invite {key} --name haulier --partner");
@@ -270,9 +268,7 @@ fn token_sign_serves_curl_and_the_console(place: &Place) {
         "token sign --genesis ledger/genesis.json --api {}",
         url(place, "bob")
     );
-    let token = place.done(&words(&format!(
-        "{sign} --key billing --save-certificate bob.crt"
-    )));
+    let token = place.done(&format!("{sign} --key billing --save-certificate bob.crt"));
     caller(place, "bob")
         .with_token(token.trim())
         .get("/v1/kv/a/1")
@@ -287,7 +283,7 @@ fn token_sign_serves_curl_and_the_console(place: &Place) {
         .with_token(token.expect(&link))
         .get("/v1/health")
         .ok();
-    let mistyped = place.run(&words(&format!("{sign} --key biling")));
+    let mistyped = place.run(&format!("{sign} --key biling"));
     assert_error(&err(&mistyped), "key_not_found: there is no key 'biling'");
     assert!(!place.path("home/biling.key").exists());
 }
@@ -343,8 +339,8 @@ fn a_member_admits_no_key_until_its_operator_allows_it() {
         "status --genesis ledger/genesis.json --api {}",
         url(place, "alice")
     );
-    assert_eq!(code(&place.run(&words(&status))), 1, "no CA vouches for it");
-    place.done(&words(&format!("{status} --ca {DIR}/api.crt")));
+    assert_eq!(code(&place.run(&status)), 1, "no CA vouches for it");
+    place.done(&format!("{status} --ca {DIR}/api.crt"));
     assert!(!place.path("home/default.key").exists());
     run(place, "token add other --may monitor");
     let token = client_at(place, "billing", "alice")

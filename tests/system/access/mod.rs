@@ -30,13 +30,9 @@ mod wrapper;
 /// The directory of the member under test.
 const DIR: &str = "ledger/alice";
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Founds a scratch pad whose only member serves plain HTTP, and signs for nobody.
 fn found_alice(place: &Place) {
-    place.found(&["--names", "alice"]);
+    place.found("--names alice");
     let settings = read(place, "member.toml");
     let changed = settings.replace("signs_operations = true", "signs_operations = false");
     write(place, "member.toml", &changed);
@@ -44,13 +40,13 @@ fn found_alice(place: &Place) {
 
 /// Runs a command on the member's directory, and returns its output.
 fn run(place: &Place, line: &str) -> String {
-    let output = place.done(&words(&format!("{line} --dir {DIR}")));
+    let output = place.done(&format!("{line} --dir {DIR}"));
     output.trim().to_owned()
 }
 
 /// Runs a command that must fail with `exit` and mention `cause`.
 fn fails(place: &Place, line: &str, exit: i32, cause: &str) {
-    place.fails(&words(&format!("{line} --dir {DIR}")), exit, cause);
+    place.fails(&format!("{line} --dir {DIR}"), exit, cause);
 }
 
 fn read(place: &Place, file: &str) -> String {

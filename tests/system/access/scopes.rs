@@ -12,7 +12,7 @@ const HIDDEN: &str = "hidden";
 #[test]
 fn scopes_limit_what_a_caller_learns_and_does() {
     let place = Place::new();
-    place.found(&["--names", "alice"]);
+    place.found("--names alice");
     let _member = place.start(DIR);
     run(&place, "client add shop");
     for space in ["a/1s/", "a/2s/", "a0hidden/"] {

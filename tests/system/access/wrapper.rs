@@ -9,7 +9,7 @@ use crate::forgetting::holding;
 fn checklist(place: &Place, line: &str) -> Command {
     let program = Path::new(env!("CARGO_BIN_EXE_consortium")).with_file_name("examples/checklist");
     assert!(program.exists(), "run: cargo build --example checklist");
-    place.other(&program, &words(line))
+    place.other(&program, line)
 }
 
 fn done(place: &Place, line: &str) -> String {

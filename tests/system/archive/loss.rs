@@ -7,10 +7,6 @@ use crate::support::{Dev, Place, code};
 const ARCHIVE: &str = "archive kept --dir ledger/member-0";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive kept";
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 #[test]
 fn an_archive_that_has_lost_its_blocks_fails_verification_but_can_be_restored() {
     let place = Place::new();
@@ -21,20 +17,20 @@ fn an_archive_that_has_lost_its_blocks_fails_verification_but_can_be_restored() 
         "space close paid/ --archive kept",
         "checkpoint now",
     ] {
-        place.done(&words(&format!("{line} --dir ledger/member-0")));
+        place.done(&format!("{line} --dir ledger/member-0"));
     }
     let done = place.until("an archived checkpoint", || {
-        let done = place.json(&words(ARCHIVE));
+        let done = place.json(ARCHIVE);
         done["checkpoints"][0].is_u64().then_some(done)
     });
 
-    let verify = || code(&place.run(&words(&format!("verify {OFFLINE}"))));
+    let verify = || code(&place.run(&format!("verify {OFFLINE}")));
     let chain = done["chain"].as_str().unwrap();
     fs::remove_dir_all(place.path("kept").join(chain)).unwrap();
     fs::remove_dir_all(place.path(&format!("kept/{chain}.v2/tails"))).ok();
     assert_eq!(verify(), 4);
-    place.done(&words(&format!("restore {OFFLINE} --dir successor")));
+    place.done(&format!("restore {OFFLINE} --dir successor"));
 
-    place.done(&words(ARCHIVE));
+    place.done(ARCHIVE);
     assert_eq!(verify(), 0);
 }

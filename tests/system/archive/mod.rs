@@ -33,13 +33,13 @@ fn written(members: usize, count: u32) -> (Ledger, u64) {
 fn write(ledger: &mut Ledger, count: u32) -> u64 {
     ledger.write(count);
     ledger.settle();
-    let told = ledger.done(&["submit", "put", "last", "one"]);
+    let told = ledger.done("submit put last one");
     let height = number(&told, "height");
     for number_of in 0..ledger.running.len() {
         let dir = format!("ledger/member-{number_of}");
         let probe = format!("probe-{number_of}");
         ledger.place.until("a member that can archive it", || {
-            let done = ledger.place.json(&["archive", &probe, "--dir", &dir]);
+            let done = ledger.place.json(&format!("archive {probe} --dir {dir}"));
             (number(&done, "height") >= height).then_some(())
         });
     }
@@ -52,8 +52,8 @@ fn archive(ledger: &Ledger, url: &str, members: &[usize], settings: &Settings) -
         let run = |number: &usize| {
             let dir = format!("ledger/member-{number}");
             scope.spawn(move || {
-                let words = ["archive", url, "--dir", &dir, "-o", "json"];
-                let mut program = ledger.place.program(&words);
+                let line = format!("archive {url} --dir {dir} -o json");
+                let mut program = ledger.place.program(&line);
                 let settings = settings.iter().cloned();
                 program.envs(settings).output().expect("the program runs")
             })
@@ -94,16 +94,8 @@ fn assert_once(done: &[Value], height: u64, before: u64) -> u64 {
 }
 
 fn verify(ledger: &Ledger, url: &str, settings: &Settings) -> (i32, Value, String) {
-    let words = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--archive",
-        url,
-        "-o",
-        "json",
-    ];
-    let mut program = ledger.place.program(&words);
+    let line = format!("verify --genesis ledger/genesis.json --archive {url} -o json");
+    let mut program = ledger.place.program(&line);
     let output = program.envs(settings.iter().cloned()).output();
     let output = output.expect("the program runs");
     let report = serde_json::from_slice(&output.stdout);
@@ -173,7 +165,7 @@ fn assert_refused(ledger: &Ledger, store: &Store) {
 /// The files of four who found a ledger.
 fn founders(ledger: &Ledger) -> [String; 4] {
     ["new-0", "new-1", "new-2", "new-3"].map(|dir| {
-        let file = ledger.place.done(&["key", "generate", "--dir", dir]);
+        let file = ledger.place.done(&format!("key generate --dir {dir}"));
         ledger.place.write(&format!("{dir}.json"), file);
         format!("{dir}.json")
     })
@@ -197,7 +189,7 @@ fn succeed(ledger: &Ledger, store: &Store, founders: &[String; 4]) {
 #[test]
 fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
     let place = crate::support::Place::new();
-    place.found(&["--members", "1"]);
+    place.found("--members 1");
     // Connections open, and nobody answers.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let service = silent.local_addr().expect("it is bound").to_string();
@@ -221,21 +213,15 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
             "AZURE_STORAGE_ACCOUNT_KEY",
         ),
     ];
-    let genesis = ["verify", "--genesis", "ledger/genesis.json", "--archive"];
+    let genesis = "verify --genesis ledger/genesis.json --archive";
     let running = cases.map(|(url, settings, setting)| {
-        let mut program = place.program(&[&genesis[..], &[url]].concat());
+        let mut program = place.program(&format!("{genesis} {url}"));
         let program = program.envs(settings).stderr(Stdio::piped());
         (program.spawn().expect("the program runs"), setting)
     });
     // A profile is not supported, so a job that follows does not wait for one.
-    let words = [
-        "archive",
-        "s3://kept/ledger",
-        "--follow",
-        "--dir",
-        "ledger/member-0",
-    ];
-    let mut program = place.program(&words);
+    let line = "archive s3://kept/ledger --follow --dir ledger/member-0";
+    let mut program = place.program(line);
     let endpoints = ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"];
     program.envs(endpoints.map(|name| (name, format!("https://{service}"))));
     let refused = program.env("AWS_PROFILE", "nobody").output();
@@ -257,9 +243,9 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
 #[test]
 fn a_follower_waits_for_the_first_start_of_its_member() {
     let place = Place::new();
-    place.found(&["--members", "1"]);
+    place.found("--members 1");
     let (dir, log) = ("ledger/member-0", place.path("archive.log"));
-    let mut program = place.program(&["archive", "kept", "--follow", "--dir", dir]);
+    let mut program = place.program(&format!("archive kept --follow --dir {dir}"));
     let file = fs::File::create(&log).expect("a file");
     program.stdout(file.try_clone().expect("a file"));
     let _follower = Running(program.stderr(file).spawn().expect("it starts"));
@@ -269,6 +255,6 @@ fn a_follower_waits_for_the_first_start_of_its_member() {
     };
     says("the member has no blocks yet");
     let _member = place.start(dir);
-    let written = place.json(&["submit", "put", "key", "value", "--dir", dir]);
+    let written = place.json(&format!("submit put key value --dir {dir}"));
     says(&format!("height {} of", written["height"]));
 }

@@ -25,19 +25,15 @@ struct Archive<'a> {
     settings: &'a Settings,
 }
 
-fn words(line: &str) -> Vec<&str> {
-    line.split_whitespace().collect()
-}
-
 impl Ledger {
     fn start() -> Self {
         let place = Place::new();
-        place.done(&words(
+        place.done(
             "dev --no-start --names alice,bob --dir ledger --checkpoint-blocks 8 \
              --rotation-blocks 40",
-        ));
+        );
         let members = [("ledger/alice", "2"), ("ledger/bob", "")].map(|(dir, mib)| {
-            let mut start = place.program(&["start", "--dir", dir]);
+            let mut start = place.program(&format!("start --dir {dir}"));
             start
                 .env_remove("CONSORTIUM_KEEP_HOURS")
                 .env("CONSORTIUM_KEEP_LOG_MIB", mib);
@@ -45,7 +41,7 @@ impl Ledger {
             Running(start.spawn().expect("the program starts"))
         });
         place.until("a ledger that orders", || {
-            let output = place.run(&words("--dir ledger/alice submit put first one"));
+            let output = place.run("--dir ledger/alice submit put first one");
             output.status.success().then_some(())
         });
         Self {
@@ -55,8 +51,7 @@ impl Ledger {
     }
 
     fn json(&self, member: &str, line: &str) -> Value {
-        self.place
-            .json(&words(&format!("--dir ledger/{member} {line}")))
+        self.place.json(&format!("--dir ledger/{member} {line}"))
     }
 
     fn status(&self, member: &str) -> Value {
@@ -89,9 +84,7 @@ impl Ledger {
 
 impl Archive<'_> {
     fn run(&self, line: &str) -> Output {
-        let mut program = self
-            .place
-            .program(&words(&format!("{line} {} -o json", self.url)));
+        let mut program = self.place.program(&format!("{line} {} -o json", self.url));
         program
             .envs(self.settings.iter().cloned())
             .output()
@@ -292,9 +285,9 @@ fn the_log_and_agreements_are_read(ledger: &Ledger, archive: &Archive<'_>) {
     archive.write("bob");
     let shown = archive.read(&format!("{show} --proof deal.proof"));
     assert_eq!(shown, ledger.json("bob", &show));
-    archive.place.done(&words(
-        "verify --genesis ledger/genesis.json --proof deal.proof",
-    ));
+    archive
+        .place
+        .done("verify --genesis ledger/genesis.json --proof deal.proof");
     let archived = archive.read("member log");
     for part in ["history", "clients"] {
         let entries = log[part].as_array().expect("a list");
@@ -331,7 +324,7 @@ fn every_kind_of_store_survives_an_outage() {
 #[test]
 fn https_proxy_is_used_unless_no_proxy_exempts_the_store() {
     let place = Place::new();
-    place.found(&["--members", "1"]);
+    place.found("--members 1");
     for no_proxy in ["", "127.0.0.1"] {
         let [proxy, store] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [proxy_at, store_at] = [&proxy, &store].map(|it| it.local_addr().unwrap());

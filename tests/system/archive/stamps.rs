@@ -108,7 +108,7 @@ fn a_continuous_archive_stamps_by_itself() {
     let line = format!("{ARCHIVE} --follow {only_address}");
     assert_eq!(run(&place, "--dir ledger submit put greeting hello").0, 0);
 
-    let mut command = place.program(&Vec::from_iter(line.split(' ')));
+    let mut command = place.program(&line);
     let _follower = Running(command.stdout(Stdio::null()).spawn().unwrap());
     place.until("a stamp", || {
         let (_, report, _) = run(&place, &format!("{VERIFY} --timestamp-ca root.pem"));

@@ -72,7 +72,7 @@ async fn from_format_7_concurrent_writes_share_a_signature_but_no_proof() {
 #[tokio::test]
 async fn writes_that_arrive_during_the_read_of_a_batch_share_its_block() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let _dev = Dev::start(&place, "--names alice");
     let ledger = Ledger::of(&place);
     let client = ledger.client(TrustRoot::of(&ledger.genesis).unwrap());
     let entries = client.entries();
@@ -99,7 +99,7 @@ async fn writes_that_arrive_during_the_read_of_a_batch_share_its_block() {
 #[test]
 fn a_member_finds_an_id_in_its_file_before_and_after_a_restart() {
     let place = Place::new();
-    place.found(&["--names", "alice"]);
+    place.found("--names alice");
     let chain = place.genesis().chain();
     let mut member = place.start(MEMBER);
 
@@ -128,6 +128,6 @@ fn a_member_finds_an_id_in_its_file_before_and_after_a_restart() {
 
     assert_eq!(member.end("TERM"), Some(0));
     let genesis = "ledger/genesis.json";
-    let verdict = place.json(&["verify", "--dir", MEMBER, "--genesis", genesis]);
+    let verdict = place.json(&format!("verify --dir {MEMBER} --genesis {genesis}"));
     assert_eq!(verdict["ok"], true, "{verdict:#}");
 }

@@ -108,7 +108,7 @@ impl Readers<'_> {
                 (reply["code"] == "not_current", reply.to_string())
             }
             Read::Command(line) => {
-                let output = self.place.run(&words(&format!("{line} --dir {DAVE}")));
+                let output = self.place.run(&format!("{line} --dir {DAVE}"));
                 let is_refused = err(&output).contains(r#""name":"not_current""#);
                 let printed = String::from_utf8_lossy(&output.stdout).into_owned();
                 assert_eq!(code(&output), if is_refused { 3 } else { 0 }, "{output:?}");
@@ -175,15 +175,11 @@ impl Readers<'_> {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Sets the amount of the bill through another member than Dave's, and returns the block's height.
 fn bill(place: &Place, cents: u64) -> u64 {
     let record = json!({"order": "1", "cents": cents});
     let line = format!("submit put {KEY} {record} --as alice --dir ledger/alice");
-    place.json(&words(&line))["height"].as_u64().unwrap()
+    place.json(&line)["height"].as_u64().unwrap()
 }
 
 /// Starts a desk that knows only Dave's member, and returns it with its address.
@@ -193,7 +189,7 @@ fn start_desk(place: &Place) -> (Running, String) {
 
     let log = place.path("desk.log");
     let line = format!("desk start --key desk --desk-dir desk --dir {DAVE}");
-    let mut command = place.program(&words(&line));
+    let mut command = place.program(&line);
     let desk = Running(command.stderr(File::create(&log).unwrap()).spawn().unwrap());
     let url = place.until("the desk's address", || {
         let text = fs::read_to_string(&log).ok()?;
@@ -205,8 +201,8 @@ fn start_desk(place: &Place) -> (Running, String) {
 #[test]
 fn every_read_is_current_or_refused() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
-    let run = |line: &str| place.done(&words(line));
+    let _dev = Dev::start(&place, "--names alice,bob,carol,dave");
+    let run = |line: &str| place.done(line);
     place.write("rulebook.toml", RULEBOOK);
     run("desk setup --as dave --dir ledger");
     for company in ["alice", "bob", "carol"] {

@@ -70,7 +70,7 @@ impl<'a> Scene<'a> {
             // This name request has no reading key, so that the client under test must announce it.
             let printed = self
                 .place
-                .json(&["client", "consent", &name, "--dir", "ledger"]);
+                .json(&format!("client consent {name} --dir ledger"));
             let consent = printed["consent"].as_str().expect("a name request");
             self.run(&format!(
                 "client add {} {consent} --as {member}",

@@ -119,7 +119,7 @@ impl Topic {
         let archive = format!("{old}-archive");
         let place = self.place;
         fs::remove_file(place.path("ledger/cluster.json")).expect("removed");
-        place.done(&["archive", &archive, "--dir", DIR]);
+        place.done(&format!("archive {archive} --dir {DIR}"));
         for process in self.dev.map(|dev| dev.0).into_iter().chain(self.members) {
             process.end("TERM");
         }
@@ -133,12 +133,12 @@ impl Topic {
         copy(&identity, "ledger/member-0/identity.key").expect("copied");
 
         let genesis = format!("{old}/member-0/genesis.json");
-        let source = ["--archive", &archive, "--genesis", &genesis];
-        place.done(&[&["restore", "--dir", DIR], &source[..]].concat());
+        let source = format!("--archive {archive} --genesis {genesis}");
+        place.done(&format!("restore --dir {DIR} {source}"));
         copy("ledger/member-0/genesis.json", "ledger/genesis.json").expect("copied");
         place.open_api(DIR);
         let member = place.start(DIR);
-        place.done(&["client", "restore", "--dir", DIR]);
+        place.done(&format!("client restore --dir {DIR}"));
 
         // A scene finds the members in the file that `dev` writes.
         let api = place.url(DIR);
@@ -163,7 +163,7 @@ fn selected<'a, T>(variable: &str, all: &'a [T], name: impl Fn(&T) -> &str) -> V
 /// Starts the second view, so that proofs lead through a view chain, which clients have to follow.
 pub(crate) fn change_view(scene: &mut Scene<'_>) {
     let place = scene.place;
-    place.done(&["key", "rotate", "--dir", "ledger/member-1"]);
+    place.done("key rotate --dir ledger/member-1");
     place.until("the next view", || {
         scene.ok(&put("tick", "tock"));
         (fetch(&scene.members[0], "/v1/status")["view"] != 0).then_some(())

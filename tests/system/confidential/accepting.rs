@@ -16,10 +16,10 @@ impl Machine<'_> {
     /// Returns the exit code, standard output and standard error.
     fn run(&self, line: &str) -> (i32, String, String) {
         let place = &self.ledger.place;
-        place.agree(&["--dir", "ledger"], 3);
+        place.agree("--dir ledger", 3);
 
         let line = format!("{line} --dir ledger/{}", self.member);
-        let mut command = place.program(&Vec::from_iter(line.split(' ')));
+        let mut command = place.program(&line);
         let command = command.env("CONSORTIUM_HOME", place.path(self.home));
         let output = command.output().expect("it runs");
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -63,7 +63,7 @@ impl Machine<'_> {
 
 #[test]
 fn a_replacement_takes_one_command_at_each_company() {
-    let ledger = &Ledger::start(&["--names", "alice,bob,carol"]);
+    let ledger = &Ledger::start("--names alice,bob,carol");
     let machine = |home, member| Machine {
         ledger,
         home,

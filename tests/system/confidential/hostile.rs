@@ -77,7 +77,7 @@ struct SoleLiar {
 
 impl SoleLiar {
     fn start() -> Self {
-        let ledger = Ledger::start(&["--names", "alice"]);
+        let ledger = Ledger::start("--names alice");
         let (shell, front) = (ledger.shell(), Front::new(&ledger.api("alice")));
         shell.done(&format!(
             "space create {DEALS} --readers alice --writers alice --as alice"
@@ -205,7 +205,7 @@ fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Ledger) {
     let [liar, one, two] = ["carol", "alice", "bob"].map(|name| Front::new(&four.api(name)));
     // The liar repeats its first answer to each query about the space, with a valid proof. It must
     // not lag yet, or the first write would never succeed.
-    four.place.agree(&["--dir", "ledger"], 4);
+    four.place.agree("--dir ledger", 4);
     let mut first = BTreeMap::new();
     liar.rewrite(move |path, text| {
         if !path.starts_with("/v1/confidential") {
@@ -228,7 +228,7 @@ fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Ledger) {
     alone.run(&format!("{put} --timeout 2"), "");
     // A writer that remembers nothing is saved by any other member.
     fs::remove_dir_all(four.place.path("home/confidential")).expect("the pins");
-    four.place.agree(&["--dir", "ledger"], 4);
+    four.place.agree("--dir ledger", 4);
     four.through(&[&liar, &one, &two]).done(&put);
     let epochs = [&liar, &one, &two].map(|it| four.epochs_through(it));
     let epochs = epochs.concat();
@@ -261,7 +261,7 @@ fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Ledger) {
     let add = format!("space change {DEALS} --add-readers bob/shop --as alice");
     shell.fails(&add, "unknown_name");
     name_shop(&shell, "shop");
-    four.place.agree(&["--dir", "ledger"], 4);
+    four.place.agree("--dir ledger", 4);
     shell.fails(&add, "no_reading_key: reading-key announce --key NAME");
     shell.done("reading-key announce --key shop");
     // The liar claims that its own key, which has a reading key, is that of bob/shop.
@@ -292,7 +292,7 @@ fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Ledger) {
 fn a_replaced_key_stops_writers_until_they_trust_it(four: &Ledger) {
     let (shell, place) = (four.shell(), &four.place);
     let put = format!("submit --as bob put {DEAL} fourth");
-    place.done(&["client", "revoke", "shop", "--dir", "ledger/bob"]);
+    place.done("client revoke shop --dir ledger/bob");
     name_shop(&shell, "renewed");
     shell.done("reading-key announce --key renewed");
     shell.fails(&put, "reader_revoked");

@@ -172,7 +172,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     hidden_names(&shell);
     plain_values_are_refused(&shell);
 
-    place.done(&["archive", "archive", "--dir", "ledger/carol"]);
+    place.done("archive archive --dir ledger/carol");
     let archive = "--archive archive --genesis ledger/genesis.json";
     let direct = four.shell();
     assert_eq!(
@@ -200,7 +200,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     (1..=height).for_each(|height| carol.get(&format!("/v1/blocks/{height}")));
     // A checkpoint lets the member delete its blocks, so they are read first.
     let directory = every_byte(&place.path("ledger/carol"));
-    place.done(&["checkpoint", "now", "--dir", "ledger/carol"]);
+    place.done("checkpoint now --dir ledger/carol");
     let snapshot = place.until("carol's snapshot", || {
         let bytes = every_byte(&place.path("ledger/carol/data/snapshots"));
         [CONTROL, DEAL, BIDS]
@@ -241,7 +241,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     let name = format!("{BIDS}zeppelin/1");
     for (key, value) in [(DEAL, "price 135\n"), (&name, "margin 7.50\n")] {
         place.until("the value at bob's new member", || {
-            let output = place.run(&["get", key, "--dir", "bob", "--as", "bob"]);
+            let output = place.run(&format!("get {key} --dir bob --as bob"));
             (output.stdout == value.as_bytes()).then_some(())
         });
     }
@@ -279,8 +279,8 @@ fn visible_names(shell: &Shell<'_>) {
     );
 
     shell.done(&format!("disclose {DEAL} --version 1 --proof p --as bob"));
-    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof", "p"];
-    let said = shell.place.done(&verify);
+    let verify = "verify --genesis ledger/genesis.json --proof p";
+    let said = shell.place.done(verify);
     assert!(
         said.contains("alice wrote the value \"price 120\" as version 1"),
         "{said}"
@@ -290,7 +290,7 @@ fn visible_names(shell: &Shell<'_>) {
 
     let forged = file.replace(&hex::encode("price 120"), &hex::encode("price 100"));
     shell.place.write("p", forged);
-    assert_eq!(code(&shell.place.run(&verify)), 4);
+    assert_eq!(code(&shell.place.run(verify)), 4);
 }
 
 fn hidden_names(shell: &Shell<'_>) {
@@ -332,8 +332,8 @@ fn hidden_names(shell: &Shell<'_>) {
     );
 
     shell.done(&format!("disclose {one} --proof q --as bob"));
-    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof", "q"];
-    let shown = &shell.place.json(&verify)["proof"]["disclosure"];
+    let verify = "verify --genesis ledger/genesis.json --proof q";
+    let shown = &shell.place.json(verify)["proof"]["disclosure"];
     let facts = ["key", "value", "signer"].map(|field| shown[field].clone());
     assert_eq!(json!(facts), json!([one, "margin 7.50", "alice"]));
 }

@@ -19,7 +19,7 @@ pub(super) async fn a_key_that_only_looks_like_a_hidden_name_is_reported(four: &
     four.shell().done(&format!(
         "space create {BIDS} --readers bob --writers alice,bob --hide-keys --as alice"
     ));
-    four.place.agree(&["--dir", "ledger"], 4);
+    four.place.agree("--dir ledger", 4);
     let [alice, bob] = ["alice", "bob"].map(|name| Keyring::new(&four.place.client_of(name), None));
     let [plain, digits, unused, long] =
         [("plain", 1), ("1", 64), ("2", 64), ("n", 900)].map(|(it, count)| key(&it.repeat(count)));
@@ -91,14 +91,14 @@ pub(super) async fn a_key_that_only_looks_like_a_hidden_name_is_reported(four: &
         .result
         .expect("a result")
         .value;
-    four.place.agree(&["--dir", "ledger"], 4);
+    four.place.agree("--dir ledger", 4);
     let accepted = alice.accept(&fetch(&id).await).await.expect("it opens");
     assert!(
         accepted
             .result
             .is_some_and(|it| it.value.starts_with("executed"))
     );
-    four.place.agree(&["--dir", "ledger"], 4);
+    four.place.agree("--dir ledger", 4);
     let tail = format!("tail --from 0 --prefix {BIDS} --as alice -o json");
     let (code, printed, said) = four.shell().run(&tail, "");
     assert!(

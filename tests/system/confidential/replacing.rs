@@ -7,7 +7,7 @@ const OWN: &str = "_private/bob/orders/";
 impl Ledger {
     /// Returns the shell of the operator of `member`, once all members have the same blocks.
     fn at(&self, member: &str) -> Shell<'_> {
-        self.place.agree(&["--dir", "ledger"], 4);
+        self.place.agree("--dir ledger", 4);
         Shell {
             place: &self.place,
             options: format!("--dir ledger/{member}"),
@@ -213,7 +213,7 @@ fn a_revoked_reader_is_removed(four: &Ledger) {
 
 #[test]
 fn a_new_key_from_another_machine_is_confirmed_and_an_interrupted_repair_continues() {
-    let one = Ledger::start(&["--names", "alice"]);
+    let one = Ledger::start("--names alice");
     let (alice, front) = (one.shell(), Front::new(&one.api("alice")));
     let without_shop = alice.json("client list")["signers"].clone();
     for line in [
@@ -284,7 +284,7 @@ fn a_new_key_from_another_machine_is_confirmed_and_an_interrupted_repair_continu
 
 #[test]
 fn a_repeated_revocation_spares_what_the_key_proposes_under_another_name() {
-    let two = Ledger::start(&["--names", "alice,bob"]);
+    let two = Ledger::start("--names alice,bob");
     let shell = two.shell();
     for line in [
         "client add till --as alice",

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_key_in_no_listed_space_shows_neither_its_name_nor_ciphertext() {
-    let ledger = Ledger::start(&["--names", "alice"]);
+    let ledger = Ledger::start("--names alice");
     let front = Front::new(&ledger.api("alice"));
     let (direct, shell) = (ledger.shell(), ledger.through(&[&front]));
 
@@ -26,9 +26,7 @@ fn a_key_in_no_listed_space_shows_neither_its_name_nor_ciphertext() {
     for prefix in [visible, hidden] {
         direct.done(&format!("space remove {prefix} --vote"));
     }
-    ledger
-        .place
-        .done(&["archive", "archive", "--dir", "ledger/alice"]);
+    ledger.place.done("archive archive --dir ledger/alice");
 
     let height = direct.json("space show")["height"].clone();
     for key in &keys {

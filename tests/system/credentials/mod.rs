@@ -177,7 +177,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
     place.write("all.json", &document);
     // `status` gives a member less than half a second, which a busy machine can exceed.
     place.until("every member accepts its token", || {
-        let output = place.run(&["status", "--credentials", "all.json", "-o", "json"]);
+        let output = place.run("status --credentials all.json -o json");
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
         let is_reachable = |number: usize| status["members"][number]["reachable"] == true;
         (0..4).all(is_reachable).then_some(())
@@ -185,7 +185,7 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
     let one_wrong = document.replace("s3cret-2", "s3cret+2");
     place.write("one.json", one_wrong);
     place.until("the status names the rejection", || {
-        let output = place.run(&["status", "--credentials", "one.json"]);
+        let output = place.run("status --credentials one.json");
         let table = String::from_utf8_lossy(&output.stdout);
         (table.matches("no access").count() == 1 && table.contains("is unknown")).then_some(())
     });

@@ -41,7 +41,7 @@ fn apis(place: &Place, name: &str) -> Vec<Api> {
 #[test]
 fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
     let place = Place::new();
-    place.found(&["--members", "4"]);
+    place.found("--members 4");
     for dir in MEMBERS {
         done(
             &place,
@@ -189,7 +189,7 @@ fn a_prefix_token_lists_imports_and_agrees(place: &Place) {
         &format!("client allow seller --writes bills/ --dir {}", MEMBERS[0]),
     );
     let line = format!("--dir {} {show}", MEMBERS[0]);
-    let shown = place.run(&Vec::from_iter(line.split(' ')));
+    let shown = place.run(&line);
     let notes = String::from_utf8_lossy(&shown.stderr);
     assert!(notes.contains("member-0/seller may not write"), "{notes}");
 }

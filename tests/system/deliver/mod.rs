@@ -68,7 +68,7 @@ fn is_in_strict_order(events: &[Value]) -> bool {
 /// Waits until `status --check` warns of the delivery `name` because of `cause`.
 fn warning(place: &Place, name: &str, cause: &str) -> String {
     place.until(cause, || {
-        let output = place.run(&["status", "--check", "--dir", BOB, "-o", "json"]);
+        let output = place.run(&format!("status --check --dir {BOB} -o json"));
         let check: Value = serde_json::from_slice(&output.stdout).ok()?;
         let mut all = check["problems"].as_array()?.iter().map(Value::to_string);
         all.find(|it| it.contains(&format!("deliver {name} ")) && it.contains(cause))
@@ -115,7 +115,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     let Some((_receiver, url)) = webhook(place) else {
         return;
     };
-    let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
+    let _dev = Dev::start(place, "--names bob --members 1");
     let options = [
         "--prefix",
         "a/",
@@ -142,7 +142,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     bob(place, "submit put a/1 one");
     bob(place, "submit put b/1 elsewhere");
     assert_eq!(
-        code(&place.run(&["--dir", BOB, "submit", "del", "a/absent"])),
+        code(&place.run(&format!("--dir {BOB} submit del a/absent"))),
         1
     );
     bob(place, "submit del a/1");
@@ -155,7 +155,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
 
     bob(place, "submit put a/poison 2");
     bob(place, "submit put a/3 three");
-    let wrong = place.run(&["deliver", "erp", "--dir", BOB, "--skip", "0.gap"]);
+    let wrong = place.run(&format!("deliver erp --dir {BOB} --skip 0.gap"));
     assert_error(&err(&wrong), "delivery_failed: only the event or gap");
     let metrics = format!("{}/metrics", place.url(BOB));
     place.until("the metric of the alert", || {
@@ -177,7 +177,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     place.write("hook.secret", &[OLD_SECRET, NEW_SECRET].concat());
     await_request("a/4", 204);
     place.until("a healthy job", || {
-        (code(&place.run(&["status", "--check", "--dir", BOB])) == 0).then_some(())
+        (code(&place.run(&format!("status --check --dir {BOB}"))) == 0).then_some(())
     });
     assert_eq!(second.end("TERM"), Some(0));
 
@@ -203,7 +203,7 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
     let Some((_receiver, url)) = webhook(place) else {
         return;
     };
-    let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
+    let _dev = Dev::start(place, "--names bob --members 1");
     let await_request = |key: &str| {
         let is_wanted = |it: &Value| it["data"]["key"] == key && it["status"] == 204;
         await_line(place, "requests.jsonl", is_wanted)
@@ -261,7 +261,7 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
 #[test]
 fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreements() {
     let place = &Place::new();
-    let _dev = Dev::start(place, &["--names", "alice,bob", "--members", "2"]);
+    let _dev = Dev::start(place, "--names alice,bob --members 2");
     let alice = |line: &str| {
         let words = line.split(' ').chain(["--dir", "ledger", "--as", "alice"]);
         place.done(&Vec::from_iter(words))
@@ -308,12 +308,12 @@ fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreement
 fn a_delivery_stops_at_pruned_transactions_until_the_operator_skips_them() {
     let place = &Place::new();
     let dev = "dev --dir ledger --names bob --members 1 --checkpoint-blocks 8";
-    let mut dev = place.program(&Vec::from_iter(dev.split(' ')));
+    let mut dev = place.program(dev);
     dev.env("CONSORTIUM_KEEP_CHECKPOINTS", "1");
     let _dev = Dev::run(dev);
     place.until("pruned events", || {
         bob(place, "submit put tick tock");
-        let held = place.json(&["checkpoint", "list", "--dir", BOB]);
+        let held = place.json(&format!("checkpoint list --dir {BOB}"));
         (held["members"][0]["first_sequence"] != 0).then_some(())
     });
     for (start, reason) in [("--rows", "pruned"), ("--from=99999", "has only")] {
@@ -357,11 +357,11 @@ fn kcat_publishes_every_event_in_order_although_the_delivery_is_killed() {
         let (address, _) = log.split_once("replaced with ")?.1.split_once('\n')?;
         Some(address.to_owned())
     });
-    let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
+    let _dev = Dev::start(place, "--names bob --members 1");
     let produce = format!("-- kcat -P -b {broker} -t ledger -p 0 -X acks=all -X max.in.flight=1");
     let produce = Vec::from_iter(produce.split(' '));
     let puts = (0..COUNT).map(|number| format!("put key/{number} {number}\n"));
-    place.feed(&["submit", "--dir", BOB, "-"], &String::from_iter(puts));
+    place.feed(&format!("submit --dir {BOB} -"), &String::from_iter(puts));
 
     for count in [COUNT / 5, COUNT / 2, COUNT] {
         let _killed = deliver(place, "bus", &produce);

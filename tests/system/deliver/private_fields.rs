@@ -91,14 +91,7 @@ fn a_record_is_delivered_whole_or_without_any_value() {
         Some(record("bob"))
     );
     // An export that lacks a value must not pass for a complete one.
-    let export = place.run(&[
-        "tail",
-        "--changes",
-        "--dir=ledger",
-        "--as=bob",
-        "-o",
-        "json",
-    ]);
+    let export = place.run("tail --changes --dir=ledger --as=bob -o json");
     assert_eq!(code(&export), 1);
     assert!(
         err(&export).contains(r#""name":"incomplete""#),
@@ -174,7 +167,7 @@ fn a_closed_field_causes_a_warning_and_stops_no_other_record(ledger: &Ledger) {
 
     assert_eq!(closed["id"], skip_as_advised(place, "late", "did not open"));
     place.until("the end of the warning", || {
-        let output = place.run(&["status", "--check", "--dir=ledger/bob"]);
+        let output = place.run("status --check --dir=ledger/bob");
         let printed = String::from_utf8_lossy(&output.stdout);
         (!printed.contains("did not open")).then_some(())
     });

@@ -166,15 +166,9 @@ async fn two_companies_hand_over_with_a_private_price_and_a_document() {
     let request = pharmacist.request(Method::GET, "/v1/spaces/deliveries/proof?key=17");
     let proof = request.send().await.unwrap().bytes().await.unwrap();
     world.place.write("17.proof", proof);
-    let verify = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--proof",
-        "17.proof",
-    ];
+    let verify = "verify --genesis ledger/genesis.json --proof 17.proof";
     for report in [
-        world.place.done(&verify),
+        world.place.done(verify),
         world.run("bob", "history packs/599"),
     ] {
         assert!(

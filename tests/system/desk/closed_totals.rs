@@ -28,7 +28,7 @@ actions.pay = { by = ["alice"], when = 'status == "due"', sets.status = "paid" }
 
 fn start() -> World {
     let place = Place::new();
-    place.found(&["--names", "alice"]);
+    place.found("--names alice");
     place.write("rulebook.toml", RULEBOOK);
 
     let dev = Dev::start(&place, &[]);
@@ -60,14 +60,8 @@ fn audit(world: &World, arguments: &str) -> Value {
         world,
         &format!("disclose {arguments} --with-inputs --proof file"),
     );
-    let verify = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--proof",
-        "file",
-    ];
-    let report = world.place.json(&verify);
+    let verify = "verify --genesis ledger/genesis.json --proof file";
+    let report = world.place.json(verify);
     let rules = report["proof"]["record"]["rules"].as_array().unwrap();
     let rule = rules.iter().find(|rule| rule["message"] == "capped");
     rule.unwrap()["result"].clone()

@@ -124,14 +124,8 @@ async fn rights_bound_all_that_a_caller_reads_tries_and_signs() {
     let narrow = proof_for(&packer).await;
     assert!(!narrow.contains(&secret) && !narrow.contains(&hex::encode("takeover")));
     world.place.write("narrow.proof", narrow);
-    let verify = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--proof",
-        "narrow.proof",
-    ];
-    assert!(world.place.done(&verify).contains("packs/1"));
+    let verify = "verify --genesis ledger/genesis.json --proof narrow.proof";
+    assert!(world.place.done(verify).contains("packs/1"));
     assert_eq!(
         problem(packer.get("/v1/spaces/salaries/proof?key=dispatcher").await),
         "forbidden"

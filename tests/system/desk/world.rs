@@ -88,7 +88,7 @@ impl World {
     pub(super) fn command(&self, company: &str, line: &str) -> std::process::Command {
         let partner = format!("{company}/partner");
         let is_partner = self.place.path(&partner).exists();
-        let mut command = self.place.program(&Vec::from_iter(line.split(' ')));
+        let mut command = self.place.program(line);
         command
             .env(
                 "CONSORTIUM_HOME",

@@ -234,7 +234,7 @@ impl Door {
 #[test]
 fn a_member_answers_as_its_document_says() {
     let place = Place::new();
-    let _dev = Dev::with_members(&place, two_or_more(), &["--application", "records"]);
+    let _dev = Dev::with_members(&place, two_or_more(), "--application records");
     let mut door = Door::of(place.urls().swap_remove(0));
     operations(&mut door);
     let told = door.operation("sequence", &json!({"put": {"key": "a/b", "value": "1"}}));
@@ -296,7 +296,7 @@ fn a_member_answers_as_its_document_says() {
         door.get("/v1/blocks/{height}", &[height], "");
     }
     // Blocks below it may go, and so may what proves their transactions.
-    let snapshot = place.json(&["checkpoint", "now", "--dir", "ledger"]);
+    let snapshot = place.json("checkpoint now --dir ledger");
     let snapshot = snapshot["height"].to_string();
     for height in [&snapshot, "x", "1000000"] {
         door.get("/v1/checkpoints/{height}", &[height], "");
@@ -454,8 +454,8 @@ fn pages_of_format_3() -> [(&'static str, String); 11] {
 }
 
 fn pages(place: &Place, door: &mut Door) {
-    let create = ["space", "create", "s/", "--writers", "member-0"];
-    place.done(&[&create[..], &["--as", "member-0", "--dir", "ledger"]].concat());
+    let create = "space create s/ --writers member-0";
+    place.done(&format!("{create} --as member-0 --dir ledger"));
     for (path, query, items) in PAGES {
         let query = format!("{query}&certified=true");
         let page = place.until("a page with items", || {
@@ -549,7 +549,7 @@ fn forgettable(place: &Place, door: &mut Door) {
 
 /// Every read of a closed key, and the record of its closing.
 fn closed(place: &Place, door: &mut Door) {
-    let run = |line: &str| place.done(&Vec::from_iter(line.split(' ').chain(["--dir", "ledger"])));
+    let run = |line: &str| place.done(&format!("{line} --dir ledger"));
     assert_eq!(door.get("/v1/book", &[], "?prefix=662f")["code"], "invalid");
     for key in ["f/2", "f/3"] {
         run(&format!("submit put {key} personal"));
@@ -604,14 +604,8 @@ fn closed(place: &Place, door: &mut Door) {
     let absence = door.get("/v1/kv", &[], "?key=absent&certified=true")["proof"].clone();
     let absence: Proof = serde_json::from_value(absence).expect("a proof");
     place.write("absence.proof", absence.to_json());
-    let verify = [
-        "verify",
-        "--genesis",
-        "ledger/genesis.json",
-        "--proof",
-        "absence.proof",
-    ];
-    place.done(&verify);
+    let verify = "verify --genesis ledger/genesis.json --proof absence.proof";
+    place.done(verify);
 }
 
 /// Dry runs with both forms of an operation, and requests that no member takes.
@@ -689,7 +683,7 @@ fn files(door: &mut Door) {
 /// What a ledger of `kv` says to the reads of `records`.
 fn other_application(door: &mut Door) {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--application", "kv", "--members", "1"]);
+    let _dev = Dev::start(&place, "--application kv --members 1");
     door.base = place.urls().swap_remove(0);
     for (path, query, _) in PAGES {
         assert_eq!(door.get(path, &[], query)["code"], "invalid");

@@ -18,15 +18,15 @@ fn now_us() -> u64 {
     since.as_micros() as u64
 }
 
-/// What `tail` prints with `words`, each line as JSON.
-fn tail(place: &Place, words: &[&str]) -> Vec<Value> {
-    let text = place.done(&[&["tail", "--dir", "ledger", "-o", "json"], words].concat());
+/// What `tail` prints with `options`, each line as JSON.
+fn tail(place: &Place, options: &str) -> Vec<Value> {
+    let text = place.done(&format!("tail --dir ledger -o json {options}"));
     let lines = text.lines().map(serde_json::from_str);
     lines.collect::<Result<_, _>>().expect("JSON")
 }
 
-fn subjects(place: &Place, words: &[&str]) -> Vec<Value> {
-    let events = tail(place, words).into_iter();
+fn subjects(place: &Place, options: &str) -> Vec<Value> {
+    let events = tail(place, options).into_iter();
     events.map(|event| event["subject"].clone()).collect()
 }
 
@@ -45,12 +45,12 @@ async fn stream(url: String, resume: &str, last: u64) -> String {
 #[test]
 fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
     let place = Place::new();
-    let _dev = Dev::with_members(&place, two_or_more(), &["--application", "records"]);
-    let submit = |words: &[&str]| place.json(&[&["submit", "--dir", "ledger"], words].concat());
+    let _dev = Dev::with_members(&place, two_or_more(), "--application records");
+    let submit = |line: &str| place.json(&format!("submit --dir ledger {line}"));
     let before = now_us();
-    let first = submit(&["--as", "member-1", "--proof", "p", "put", "a/1", "x"]);
+    let first = submit("--as member-1 --proof p put a/1 x");
     let after = now_us();
-    let unnamed = submit(&["--proof", "q", "put", "b/1", "x"]);
+    let unnamed = submit("--proof q put b/1 x");
     let both = json!({"operation": {"transact": {"encoding": "hex", "do": [
         {"put": {"key": "612f32", "value": ""}}, {"put": {"key": "ff00", "value": ""}}]}}});
     assert_eq!(place.post("ledger/member-0", &both).0, 200);
@@ -58,55 +58,51 @@ fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
         let put = json!({"operation": {"put": {"key": format!("c/{number}"), "value": ""}}});
         assert_eq!(place.post("ledger/member-0", &put).0, 200);
     }
-    place.agree(&["--dir", "ledger"], two_or_more());
+    place.agree("--dir ledger", two_or_more());
 
-    let named = tail(&place, &["--from", "0", "--signer", "member-1"]);
+    let named = tail(&place, "--from 0 --signer member-1");
     let [named] = &named[..] else {
         panic!("{named:?}");
     };
     assert_eq!(named["signer"], "member-1");
     let when = named["time"].as_str().expect("a time");
     assert!((before..after).contains(&time::read(when).expect("ISO 8601")));
-    let row = place.done(&["tail", "--dir", "ledger", "--prefix", "a/1"]);
+    let row = place.done("tail --dir ledger --prefix a/1");
     assert!(row.contains(&format!("  {when}  member-1  ")), "{row}");
 
     let key = unnamed["client"].as_str().expect("a key");
     for (words, want) in [
-        (&["--prefix", "a/"][..], json!(["a/1", null])),
-        (&["--prefix", "a/", "--from", "0"], json!(["a/1", null])),
-        (&["--prefix", "ff", "--hex"], json!([null])),
-        (&["--signer", key], json!(["b/1"])),
-        (&["--signer", key, "--prefix", "a/"], json!([])),
-        (&["--signer", "member-1/billing", "--from", "0"], json!([])),
+        ("--prefix a/", json!(["a/1", null])),
+        ("--prefix a/ --from 0", json!(["a/1", null])),
+        ("--prefix ff --hex", json!([null])),
+        (&format!("--signer {key}"), json!(["b/1"])),
+        (&format!("--signer {key} --prefix a/"), json!([])),
+        ("--signer member-1/billing --from 0", json!([])),
     ] {
         assert_eq!(json!(subjects(&place, words)), want, "{words:?}");
     }
     let last: Vec<Value> = (2..12).map(|number| json!(format!("c/{number}"))).collect();
-    assert_eq!(subjects(&place, &["--prefix", "c/"]), last);
-    assert_eq!(subjects(&place, &[]), last);
+    assert_eq!(subjects(&place, "--prefix c/"), last);
+    assert_eq!(subjects(&place, ""), last);
     for words in [&["--signer", ""][..], &["--prefix", "x", "--hex"]] {
         let refused = place.run(&[&["tail", "--dir", "ledger"], words].concat());
         assert_eq!(code(&refused), 2, "{words:?}");
     }
 
     let height = first["height"].to_string();
-    let block = place.json(&["block", &height, "--dir", "ledger"]);
+    let block = place.json(&format!("block {height} --dir ledger"));
     assert_eq!(block["time"], when);
     assert_eq!(block["transactions"][0]["signer"], "member-1");
-    let table = place.done(&["block", &height, "--dir", "ledger"]);
+    let table = place.done(&format!("block {height} --dir ledger"));
     assert!(
         table.contains(when) && table.contains("member-1"),
         "{table}"
     );
 
     let verify = |file| {
-        place.json(&[
-            "verify",
-            "--genesis",
-            "ledger/genesis.json",
-            "--proof",
-            file,
-        ])
+        place.json(&format!(
+            "verify --genesis ledger/genesis.json --proof {file}"
+        ))
     };
     let (report, other) = (verify("p"), verify("q"));
     let shown = &report["proof"]["transaction"];
@@ -123,7 +119,7 @@ fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
 fn streams(place: &Place, named: &Value) {
     let (door, runtime) = (place.urls().pop().expect("a member"), runtime());
     let number = |event: &Value| event["sequence"].as_u64().expect("a sequence");
-    let (first, last) = (number(named), number(&tail(place, &[])[9]));
+    let (first, last) = (number(named), number(&tail(place, "")[9]));
     let read = |query: &str, resume: &str| {
         let text = runtime.block_on(stream(format!("{door}/v1/events?{query}"), resume, last));
         let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
@@ -137,8 +133,8 @@ fn streams(place: &Place, named: &Value) {
 
     let contract = Contract::of_source();
     let clouds = read("format=cloudevents&prefix=a/", "");
-    let words = ["--prefix", "a/", "--format", "cloudevents"];
-    assert_eq!(clouds, tail(place, &words), "the member's and the verb's");
+    let options = "--prefix a/ --format cloudevents";
+    assert_eq!(clouds, tail(place, options), "the member's and the verb's");
     for cloud in &clouds {
         contract.check("/components/schemas/CloudEvent", cloud, "a CloudEvent");
         contract.check("/components/schemas/Event", &cloud["data"], "its data");
@@ -156,7 +152,7 @@ fn streams(place: &Place, named: &Value) {
             let step = timeout(LIMIT, events.step()).await.expect("in time");
             assert!(matches!(step, Ok(Chosen::Passed { .. })), "{step:?}");
         }
-        place.done(&["submit", "--dir", "ledger", "put", "d/1", "x"]);
+        place.done("submit --dir ledger put d/1 x");
         let event = timeout(LIMIT, events.next()).await.expect("in time");
         assert_eq!(event.map(|event| event.sequence), Ok(last + 1));
 

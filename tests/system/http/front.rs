@@ -128,7 +128,7 @@ fn a_proxy_that_wants_a_password_gets_that_advice(place: &Place, port: &str) {
 #[test]
 fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     let place = Place::new();
-    let mut dev = place.program(&["dev", "--dir", "ledger"]);
+    let mut dev = place.program("dev --dir ledger");
     dev.env("CONSORTIUM_API_HOSTS", "ledger.example");
     let _dev = Dev::run(dev);
     let doors = place.urls();

@@ -355,6 +355,6 @@ fn rows_are_proposed_together_or_not_at_all() {
     assert_eq!(ledger.versions("c/"), [] as [Value; 0]);
 
     let accept = format!("agreement accept {} --key partner --dir ledger", id.trim());
-    ledger.place.done(&Vec::from_iter(accept.split(' ')));
+    ledger.place.done(&accept);
     assert_eq!(ledger.versions("c/"), [1, 1, 1]);
 }

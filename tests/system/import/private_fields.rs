@@ -194,15 +194,9 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
     assert_eq!(ledger.import(options), [0, 0, 2, 0]);
 
     // An export without a reader lacks the private fields, which an edited row would delete.
-    let export = ledger.place.done(&[
-        "list",
-        "invoices/",
-        "-o",
-        "csv",
-        "--partial",
-        "--dir",
-        "ledger",
-    ]);
+    let export = ledger
+        .place
+        .done("list invoices/ -o csv --partial --dir ledger");
     ledger.write("export.csv", &export);
     assert_eq!(ledger.import("export.csv --existing replace"), [0, 0, 2, 0]);
     ledger.write("export.csv", export.replace("due", "sent"));
@@ -214,7 +208,7 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
 
     // The erasure does not change the version that a reader's export names.
     let list = "list invoices/ -o csv --fields --dir ledger --as alice";
-    let export = ledger.place.done(&Vec::from_iter(list.split(' ')));
+    let export = ledger.place.done(list);
     assert!(export.contains("Ada"), "{export}");
     ledger.write("export.csv", &export);
     ledger.done("forget invoices/1");

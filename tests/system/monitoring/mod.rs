@@ -23,7 +23,7 @@ const ALICE: &str = "ledger/alice";
 
 fn found_ledger() -> Place {
     let place = Place::new();
-    place.found(&["--names", "alice,bob,carol,dave"]);
+    place.found("--names alice,bob,carol,dave");
     place
 }
 
@@ -74,7 +74,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     let (_, token) = ask(&place, "token add prometheus --may monitor --for 1year");
     place.write("prometheus.token", &token);
     fs::copy(place.path("ledger/alice/api.crt"), place.path("api.crt")).expect("a certificate");
-    let settings = place.json(&["config", "print", "--dir", ALICE]);
+    let settings = place.json(&format!("config print --dir {ALICE}"));
     let address = settings["listen_api"].as_str().expect("an address");
     let [_alice, _bob, _carol, dave] =
         ["alice", "bob", "carol", "dave"].map(|name| place.start(&format!("ledger/{name}")));
@@ -98,7 +98,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     let partner = &healthy["members"][3];
     assert_eq!(partner["version"], env!("CARGO_PKG_VERSION"));
     let id = partner["id"].as_str().expect("an id");
-    place.done(&["member", "weight", id, "2", "--dir", "ledger/bob"]);
+    place.done(&format!("member weight {id} 2 --dir ledger/bob"));
 
     dave.kill();
     let health = until_health(&place, "Dave is down, and a ballot waits", |health| {
@@ -164,7 +164,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
 /// Runs `archive`, and leaves the reports of other jobs. Their own tests check
 /// that they report these gauges. The reports stay current until the result is dropped.
 fn add_jobs(place: &Place) -> SyncSender<()> {
-    place.done(&["archive", "archive", "--dir", ALICE]);
+    place.done(&format!("archive archive --dir {ALICE}"));
     let jobs = [
         (
             "share",
@@ -228,7 +228,7 @@ fn check_dashboard(place: &Place, prometheus: &Prometheus, instance: &str) {
 fn a_frozen_partner_and_one_that_was_down_before_our_start_are_both_noticed() {
     let place = found_ledger();
     until_check(&place, 2, "CRITICAL: the member at ");
-    let unknown = place.run(&["status", "--check", "--dir", "nowhere"]);
+    let unknown = place.run("status --check --dir nowhere");
     assert_eq!(code(&unknown), 3, "{}", err(&unknown));
 
     let [_alice, _bob, carol] =
@@ -256,7 +256,7 @@ fn a_frozen_partner_and_one_that_was_down_before_our_start_are_both_noticed() {
 #[test]
 fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
     let place = Place::new();
-    place.found(&["--names", "alice,bob,carol,dave", "--format", "6"]);
+    place.found("--names alice,bob,carol,dave --format 6");
     let _members = ["alice", "bob", "carol"].map(|name| place.start(&format!("ledger/{name}")));
     let until_counts = |ballots: u8, upgrades: u8, supported: u8| {
         let lines = [
@@ -270,8 +270,8 @@ fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
             lines.iter().all(has).then_some(())
         });
     };
-    let vote = |dir: &str| place.done(&["member", "weight", "dave", "2", "--dir", dir]);
-    let consent = |dir: &str| place.done(&["upgrade", "consent", "--dir", dir]);
+    let vote = |dir: &str| place.done(&format!("member weight dave 2 --dir {dir}"));
+    let consent = |dir: &str| place.done(&format!("upgrade consent --dir {dir}"));
 
     vote("ledger/bob");
     consent("ledger/bob");

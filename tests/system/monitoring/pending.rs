@@ -5,15 +5,11 @@ use serde_json::Value;
 
 use crate::support::{Dev, Place};
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Waits until exactly the given kinds wait for the member `name`, and returns their entries.
 fn until_pending(place: &Place, name: &str, kinds: &[&str]) -> Vec<Value> {
     let line = format!("member pending --dir ledger/{name}");
     place.until(&format!("{kinds:?} wait for {name}"), || {
-        let pending = place.json(&words(&line))["pending"].as_array()?.clone();
+        let pending = place.json(&line)["pending"].as_array()?.clone();
         let found = pending.iter().map(|it| it["kind"].as_str());
         let is_expected = found.eq(kinds.iter().copied().map(Some));
         is_expected.then_some(pending)
@@ -23,8 +19,8 @@ fn until_pending(place: &Place, name: &str, kinds: &[&str]) -> Vec<Value> {
 #[test]
 fn closings_and_requests_of_joint_owners_wait_until_their_command_is_run() {
     let place = &Place::new();
-    let _dev = Dev::start(place, &["--names", "alice,bob"]);
-    let done = |line: &str| place.done(&words(&format!("{line} --dir ledger")));
+    let _dev = Dev::start(place, "--names alice,bob");
+    let done = |line: &str| place.done(&format!("{line} --dir ledger"));
 
     done("space create orders/ --writers everybody --as alice");
     done("space change orders/ --owner alice,bob --as alice");
@@ -42,7 +38,7 @@ fn closings_and_requests_of_joint_owners_wait_until_their_command_is_run() {
     let close = |prefix: &str, name: &str| {
         place.give_archive(&format!("ledger/{name}"), &format!("{name}-archive"));
         let line = format!("space close {prefix} --archive {name}-archive --dir ledger/{name}");
-        place.done(&words(&line));
+        place.done(&line);
     };
     close("packs/2025/", "alice");
     close("packs/2026/", "alice");

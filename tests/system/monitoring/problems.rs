@@ -24,7 +24,7 @@ fn finding<'a>(response: &'a Value, kind: &str) -> Option<&'a Value> {
 #[test]
 fn a_nearly_full_disk_appears_wherever_problems_are_shown() {
     let place = Place::new();
-    place.found(&["--names", "alice"]);
+    place.found("--names alice");
     let path = place.path(ALICE).join("member.toml");
     let settings = fs::read_to_string(&path).expect("the settings");
     let settings = format!("disk_free_min_mib = {}\n{settings}", u32::MAX);

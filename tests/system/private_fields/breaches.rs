@@ -106,7 +106,7 @@ async fn a_breach_lasts_until_it_is_corrected() {
     // An order was written before any of its bills, so it does not depend on them.
     for name in ["alice", "bob", "carol"].repeat(2) {
         let line = format!("space close bills/C/ --archive books-{name} --dir ledger/{name}");
-        ledger.place.done(&Vec::from_iter(line.split(' ')));
+        ledger.place.done(&line);
     }
     ledger.place.forget_archives();
     let fresh = ledger.identity("carol");

@@ -380,7 +380,7 @@ fn a_company_that_has_lost_its_identity_key_gets_its_fields_back_from_a_partner(
     shell.run(&format!("submit put invoices/1 '{record}' --as bob"), 0);
     shell.put(2, r#""total":7002"#);
 
-    let new = place.json(&["key", "generate", "--dir", "new", "--name", "bob"]);
+    let new = place.json("key generate --dir new --name bob");
     shell.write("new.json", &new.to_string());
     shell.run("member replace bob new.json", 0);
     let api = place.url("ledger/alice");
@@ -390,7 +390,7 @@ fn a_company_that_has_lost_its_identity_key_gets_its_fields_back_from_a_partner(
 
     let warning = "the new identity key of bob";
     let is_warned = || {
-        let status = place.run(&["status", "--check", "--dir", "ledger/alice"]);
+        let status = place.run("status --check --dir ledger/alice");
         String::from_utf8_lossy(&status.stdout).contains(warning)
     };
     place.until(warning, || is_warned().then_some(()));

@@ -197,9 +197,7 @@ fn a_write_says_what_its_keys_lack(shell: &Shell) {
     );
 
     // The command tells its own machine of the new key, so it runs as if on another one.
-    let mut replace = shell
-        .place
-        .program(&["member", "identity", "--dir", "ledger/bob"]);
+    let mut replace = shell.place.program("member identity --dir ledger/bob");
     let replaced = replace
         .env("CONSORTIUM_HOME", shell.place.path("elsewhere"))
         .output();
@@ -233,7 +231,7 @@ fn a_token_for_one_prefix_cannot_accept_a_set(shell: &Shell) {
     );
     let get = format!("get elsewhere {access}");
     place.until("the limit of the token", || {
-        let messages = err(&place.run(&Vec::from_iter(get.split(' '))));
+        let messages = err(&place.run(&get));
         messages.contains("has only read:invoices/").then_some(())
     });
 

@@ -77,8 +77,8 @@ impl Companies {
     }
 
     pub(super) fn run(&self, line: &str) -> String {
-        let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
-        self.place.done(&words)
+        let line = format!("{line} --dir ledger");
+        self.place.done(&line)
     }
 
     pub(super) fn identity(&self, name: &str) -> Company {

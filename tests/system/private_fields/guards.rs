@@ -317,7 +317,7 @@ async fn a_rule_that_has_lost_a_value_does_not_pass() {
     ledger.run("forget invoices/1 --as alice");
     for name in ["alice", "bob", "carol"].repeat(2) {
         let line = format!("space close invoices/old/ --archive books-{name} --dir ledger/{name}");
-        ledger.place.done(&Vec::from_iter(line.split(' ')));
+        ledger.place.done(&line);
     }
     ledger.place.forget_archives();
 

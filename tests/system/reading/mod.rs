@@ -18,31 +18,31 @@ fn a_frozen_member_changes_nothing_for_a_reader() {
     let _dev = Dev::with_members(&place, 4, &[]);
     for number in 0..3 {
         let key = format!("key-{number}");
-        place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
+        place.done(&format!("submit --dir ledger put {key} value"));
     }
-    place.agree(&["--dir", "ledger"], 4);
-    let verbs: [&[&str]; 12] = [
-        &["get", "key-0"],
-        &["get", "key-0", "--certified"],
-        &["get", "absent"],
-        &["block", "1"],
-        &["block", "1000000"],
-        &["tail"],
-        &["tail", "--from", "0"],
-        &["member", "list"],
-        &["checkpoint", "list"],
-        &["faults"],
-        &["status"],
-        &["verify", "--views", "--genesis", "ledger/genesis.json"],
+    place.agree("--dir ledger", 4);
+    let verbs = [
+        "get key-0",
+        "get key-0 --certified",
+        "get absent",
+        "block 1",
+        "block 1000000",
+        "tail",
+        "tail --from 0",
+        "member list",
+        "checkpoint list",
+        "faults",
+        "status",
+        "verify --views --genesis ledger/genesis.json",
     ];
-    let read = |words: &[&str]| place.run(&[&["--dir", "ledger"], words].concat());
+    let read = |line: &str| place.run(&format!("--dir ledger {line}"));
     let well = verbs.map(read);
     let _frozen = Frozen::new(Dev::members(&place)[0]);
     for (words, whole) in verbs.iter().zip(&well) {
         let output = read(words);
         assert_eq!(code(&output), code(whole), "{words:?}: {}", err(&output));
         // Of a block each member names the signers whose votes it heard first.
-        if matches!(words[0], "get" | "tail") {
+        if words.starts_with("get") || words.starts_with("tail") {
             assert_eq!(out(&output), out(whole), "{words:?}");
         }
     }

@@ -6,8 +6,10 @@ use serde_json::json;
 use super::*;
 use crate::client::liar::Liar;
 
-fn ask(place: &Place, urls: &str, words: &[&str]) -> Output {
-    place.run(&[words, &["--genesis", "ledger/genesis.json", "--api", urls]].concat())
+fn ask(place: &Place, urls: &str, line: &str) -> Output {
+    place.run(&format!(
+        "{line} --genesis ledger/genesis.json --api {urls}"
+    ))
 }
 
 #[track_caller]
@@ -40,15 +42,15 @@ fn claim_paid(value: &mut Value) {
 #[test]
 fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1"]);
-    place.done(&["submit", "--dir", "ledger", "put", "invoice", "due"]);
+    let _dev = Dev::start(&place, "--members 1");
+    place.done("submit --dir ledger put invoice due");
     let member = &place.urls()[0];
 
-    let tail = ["tail", "--from", "0", "-o", "json"];
-    let event: Value = serde_json::from_str(out(&ask(&place, member, &tail))).expect("JSON");
+    let tail = "tail --from 0 -o json";
+    let event: Value = serde_json::from_str(out(&ask(&place, member, tail))).expect("JSON");
     assert_eq!(event["operation"]["put"]["value"], "due");
-    let block = ["block", &event["height"].to_string()];
-    for words in [&["get", "invoice"][..], &block] {
+    let block = format!("block {}", event["height"]);
+    for words in ["get invoice", &block] {
         let output = ask(&place, member, words);
         assert!(out(&output).contains("due"), "{}", err(&output));
         assert!(!err(&output).contains("note"), "{}", err(&output));
@@ -56,7 +58,7 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
 
     let liar = changing(member, "/operation/put/value", claim_paid);
     for listed in [liar.url(), format!("{0},{0}/", liar.url())] {
-        let output = ask(&place, &listed, &tail);
+        let output = ask(&place, &listed, tail);
         assert_eq!((code(&output), out(&output)), (4, ""), "{listed}");
     }
 
@@ -71,31 +73,31 @@ fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
             fields.remove("attestations");
         }
     });
-    assert_not_current(&ask(&place, &liar.url(), &["get", "invoice"]));
+    assert_not_current(&ask(&place, &liar.url(), "get invoice"));
 }
 
 #[test]
 fn a_lie_fails_a_read_unless_correct_members_are_listed_too() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
-    let put = place.json(&["submit", "--dir", "ledger", "put", "invoice", "due"]);
+    let put = place.json("submit --dir ledger put invoice due");
     for key in ["order", "offer"] {
-        place.done(&["submit", "--dir", "ledger", "put", key, "open"]);
+        place.done(&format!("submit --dir ledger put {key} open"));
     }
-    place.agree(&["--dir", "ledger"], 4);
+    place.agree("--dir ledger", 4);
     let urls = place.urls();
 
-    let height = put["height"].to_string();
+    let block = format!("block {}", put["height"]);
     let forged_block = changing(&urls[0], "/transactions/0/operation/put/value", claim_paid);
     let forged_event = changing(&urls[0], "/operation/put/value", claim_paid);
     let forged_root = changing(&urls[0], "/proof/header/state", alter);
-    let reads: [(&Liar, &[&str]); 6] = [
-        (&forged_block, &["block", &height]),
-        (&forged_event, &["tail", "--from", "0"]),
-        (&forged_root, &["get", "invoice"]),
-        (&forged_root, &["get", "invoice", "--certified"]),
-        (&forged_root, &["list", "invoice"]),
-        (&forged_root, &["history", "invoice"]),
+    let reads = [
+        (&forged_block, block.as_str()),
+        (&forged_event, "tail --from 0"),
+        (&forged_root, "get invoice"),
+        (&forged_root, "get invoice --certified"),
+        (&forged_root, "list invoice"),
+        (&forged_root, "history invoice"),
     ];
     for (liar, words) in reads {
         let output = ask(&place, &liar.url(), words);
@@ -111,7 +113,7 @@ fn a_lie_fails_a_read_unless_correct_members_are_listed_too() {
         "/certificate/signatures/0",
     ] {
         let liar = changing(&urls[0], field, alter);
-        let output = ask(&place, &liar.url(), &["tail", "--from", "0"]);
+        let output = ask(&place, &liar.url(), "tail --from 0");
         assert_eq!((code(&output), out(&output)), (4, ""), "{field}");
     }
 
@@ -123,7 +125,7 @@ fn a_lie_fails_a_read_unless_correct_members_are_listed_too() {
     });
     let get = |others: &[String]| {
         let listed = format!("{},{}", liar.url(), others.join(","));
-        place.run(&["get", "invoice", "--api", &listed])
+        place.run(&format!("get invoice --api {listed}"))
     };
     let output = get(&urls[1..3]);
     assert!(out(&output).contains("due"), "{output:?}");
@@ -134,7 +136,7 @@ fn a_lie_fails_a_read_unless_correct_members_are_listed_too() {
 #[ignore = "long: waits for views and checkpoints"]
 fn batch_proofs_cover_earlier_views_and_checkpoints() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1", "--rotation-blocks", "8"]);
+    let _dev = Dev::start(&place, "--members 1 --rotation-blocks 8");
     for number in 0..24 {
         place.done(&[
             "submit",
@@ -145,16 +147,16 @@ fn batch_proofs_cover_earlier_views_and_checkpoints() {
             "v",
         ]);
     }
-    place.done(&["checkpoint", "now", "--dir", "ledger"]);
-    place.done(&["submit", "--dir", "ledger", "put", "last", "v"]);
-    let status = &place.json(&["status", "--dir", "ledger"])["members"][0];
+    place.done("checkpoint now --dir ledger");
+    place.done("submit --dir ledger put last v");
+    let status = &place.json("status --dir ledger")["members"][0];
     assert_ne!(status["view"], 0, "{status}");
     let url = &place.urls()[0];
-    let held = place.json(&["checkpoint", "list", "--dir", "ledger"]);
+    let held = place.json("checkpoint list --dir ledger");
     let first = held["members"][0]["first_sequence"].to_string();
-    let tail = ["tail", "--from", &first, "-o", "json"];
-    let output = ask(&place, url, &tail);
-    let want = place.done(&[&tail[..], &["--api", url]].concat());
+    let tail = &format!("tail --from {first} -o json");
+    let output = ask(&place, url, tail);
+    let want = place.done(&format!("{tail} --api {url}"));
     assert!(want.contains("last"), "{want}");
     assert_eq!(out(&output), want, "{}", err(&output));
 }

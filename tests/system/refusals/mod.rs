@@ -23,15 +23,15 @@ const MEMBER: &str = "one/member-0";
 /// A ledger of one member that has a block, and does not run.
 fn rested(tables: &str) -> (Place, Value) {
     let place = Place::new();
-    place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
+    place.done("dev --no-start --members 1 --dir one");
     let settings = place.path("one/member-0/member.toml");
     let text = fs::read_to_string(&settings).expect("is there");
     let line = text.lines().find(|line| line.starts_with("tables ="));
     let text = text.replace(line.expect("named"), &format!("tables = \"{tables}\""));
     fs::write(&settings, text).expect("written");
     let member = place.start(MEMBER);
-    place.done(&["submit", "--dir", MEMBER, "put", "key", "value"]);
-    let status = place.json(&["status", "--dir", MEMBER]);
+    place.done(&format!("submit --dir {MEMBER} put key value"));
+    let status = place.json(&format!("status --dir {MEMBER}"));
     assert_eq!(member.end("INT"), Some(0));
     (place, status["members"][0]["state_digest"].clone())
 }
@@ -41,7 +41,7 @@ type Change = Box<dyn FnOnce(&mut Vec<u8>)>;
 
 /// Checks that the member fails to start with the `expected` error, and gives advice.
 fn refused(place: &Place, expected: &str) {
-    let (code, words) = place.ends(&["start", "--dir", MEMBER]);
+    let (code, words) = place.ends(&format!("start --dir {MEMBER}"));
     assert_eq!(code, Some(1), "{expected}: {words}");
     assert!(words.contains("\n  next: "), "{words}");
     assert_error(&words, expected);
@@ -71,7 +71,7 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_what_it_has() {
     let check = |name: &str, change: Change, expected: &str| {
         with_changed(&file(name), change, || refused(&place, expected));
     };
-    place.done(&["dev", "--no-start", "--members", "1", "--dir", "other"]);
+    place.done("dev --no-start --members 1 --dir other");
     let other = fs::read(place.path("other/genesis.json")).expect("made");
     check(
         "genesis.json",
@@ -127,7 +127,7 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_what_it_has() {
     fs::remove_dir_all(file("data")).ok();
     fs::rename(place.path("away"), file("data")).expect("ours");
     let _member = place.start(MEMBER);
-    let status = place.json(&["status", "--dir", MEMBER]);
+    let status = place.json(&format!("status --dir {MEMBER}"));
     assert_eq!(status["members"][0]["state_digest"], digest);
 }
 
@@ -163,7 +163,7 @@ fn tables_that_do_not_open_are_rebuilt_from_the_log() {
         let length = fs::metadata(&path).expect("is there").len();
         fs::write(&path, vec![0xa5; usize::try_from(length).expect("small")]).expect("written");
         let _member = place.start(MEMBER);
-        let status = place.json(&["status", "--dir", MEMBER]);
+        let status = place.json(&format!("status --dir {MEMBER}"));
         assert_eq!(
             status["members"][0]["state_digest"], digest,
             "{engine} {name}"
@@ -175,7 +175,7 @@ fn tables_that_do_not_open_are_rebuilt_from_the_log() {
 #[test]
 fn a_transaction_that_is_wrong_is_refused_and_says_why() {
     let place = Place::new();
-    place.done(&["dev", "--no-start", "--members", "1", "--dir", "one"]);
+    place.done("dev --no-start --members 1 --dir one");
     let _member = place.start(MEMBER);
     let chain = place.genesis_in("one").chain();
 
@@ -231,7 +231,7 @@ fn who_answers_at_a_members_address_and_serves_another_ledger_is_not_that_member
     let ((here, _), (there, settings)) = (line(MEMBER), line("other/member-0"));
     let settings = settings.replace(&there, &here);
     place.write("other/member-0/member.toml", settings);
-    let asked = place.run(&["status", "--dir", "other/member-0", "-o", "json"]);
+    let asked = place.run("status --dir other/member-0 -o json");
     assert_eq!(code(&asked), 1);
     let told: Value = serde_json::from_slice(&asked.stdout).expect("a document");
     let row = &told["members"][0];
@@ -270,7 +270,7 @@ fn another_ledgers_documents_are_called_that_and_cost_nobody_his_data() {
     assert!(what.contains("a genesis file, not a proof file"), "{what}");
 
     let _member = place.start(MEMBER);
-    let url = place.json(&["status", "--dir", MEMBER])["members"][0]["api"].clone();
+    let url = place.json(&format!("status --dir {MEMBER}"))["members"][0]["api"].clone();
     let url = url.as_str().expect("an address");
     for words in [
         &["get", "key"][..],

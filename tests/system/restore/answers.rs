@@ -16,7 +16,7 @@ const FROM_ARCHIVE: &str = "restore --archive backup --genesis ledger/genesis.js
 
 impl WrongClock {
     fn command(&self, shell: &Shell, line: &str) -> Command {
-        let mut command = shell.0.program(&Vec::from_iter(line.split(' ')));
+        let mut command = shell.0.program(line);
         self.apply(&mut command);
         command
     }
@@ -172,7 +172,7 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
         return consortium_testing::skip("libfaketime is not installed");
     };
     let shell = &Shell(Place::new());
-    let _dev = Dev::start(&shell.0, &["--names", "alice"]);
+    let _dev = Dev::start(&shell.0, "--names alice");
     let (agreement, reads) = do_business(shell);
 
     let before = answers(shell, &reads, "ledger/alice");
@@ -249,7 +249,7 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
 #[test]
 fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     let shell = &Shell(Place::new());
-    let _dev = Dev::start(&shell.0, &["--names", "alice", "--format", "6"]);
+    let _dev = Dev::start(&shell.0, "--names alice --format 6");
     let alice = |line: &str| shell.done(&format!("{line} --dir ledger/alice"));
     alice("space create sales/ --writers alice --as alice");
     alice("submit put sales/2025/1 sold --as alice");

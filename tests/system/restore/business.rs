@@ -15,11 +15,11 @@ pub(super) struct Shell(pub(super) Place);
 
 impl Shell {
     pub(super) fn done(&self, line: &str) -> String {
-        self.0.done(&Vec::from_iter(line.split(' '))).trim().into()
+        self.0.done(line).trim().into()
     }
 
     pub(super) fn json(&self, line: &str) -> Value {
-        self.0.json(&Vec::from_iter(line.split(' ')))
+        self.0.json(line)
     }
 
     /// Returns the first entry of `dir` whose path contains `part`.
@@ -65,7 +65,7 @@ fn saved_identities_and_an_archive_bring_everything_back() {
 
 /// Fills and archives a ledger, and returns the id of an open agreement.
 fn do_business(shell: &Shell) -> String {
-    let dev = Dev::start(&shell.0, &["--names", "alice,bob"]);
+    let dev = Dev::start(&shell.0, "--names alice,bob");
     shell
         .0
         .write("rules.toml", r#""bob agrees" = 'signed("bob")'"#);

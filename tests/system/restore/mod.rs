@@ -17,7 +17,7 @@ use serde_json::Value;
 /// What members say of their view, once they all say it.
 fn condition(ledger: &Ledger, wanted: &str) -> Value {
     ledger.place.until(wanted, || {
-        let status = ledger.done(&["status"]);
+        let status = ledger.done("status");
         let members = status["members"].as_array().expect("a list").clone();
         let says = |member: &Value| member["views"]["condition"] == wanted;
         members.iter().all(says).then_some(status)
@@ -77,7 +77,7 @@ fn a_view_whose_keys_are_gone_is_dead_and_one_that_is_out_of_reach_has_stalled()
 fn founders(ledger: &Ledger) -> Vec<String> {
     let made = (0..4).map(|number| {
         let dir = format!("new-{number}");
-        let file = ledger.place.done(&["key", "generate", "--dir", &dir]);
+        let file = ledger.place.done(&format!("key generate --dir {dir}"));
         ledger.place.write(&format!("{dir}.json"), file);
         ledger.place.open_api(&dir);
         format!("{dir}.json")
@@ -95,9 +95,7 @@ fn misuse(ledger: &Ledger, files: &[&str]) {
     let running = ledger.place.start("ledger/member-0");
     ledger.place.fails(&with, 1, "member_running");
     running.kill();
-    let old = ledger
-        .place
-        .done(&["key", "show", "--dir", "ledger/member-0"]);
+    let old = ledger.place.done("key show --dir ledger/member-0");
     ledger.place.write("old.json", old);
     let again = [&from[..], &["--founder", "old.json"]].concat();
     ledger.place.fails(&again, 1, "key_used");
@@ -128,9 +126,7 @@ fn verified(ledger: &Ledger, door: &str, old: &Value) {
     let report = verify(&[&["--dir", "new-0"]]);
     assert_eq!(report["successor_of"]["followed"], "named");
     // Another ledger is not what it goes on from, and neither is another folder.
-    ledger
-        .place
-        .done(&["init", "--members", "1", "--dir", "other"]);
+    ledger.place.done("init --members 1 --dir other");
     let other = [&genesis[..], &["--predecessor", "other/genesis.json"]].concat();
     ledger
         .place
@@ -152,7 +148,7 @@ fn verified(ledger: &Ledger, door: &str, old: &Value) {
         },
         || {
             ledger.place.fails(
-                &["verify", "--genesis", "next.json", "--dir", "new-3"],
+                "verify --genesis next.json --dir new-3",
                 1,
                 "predecessor_state: the genesis file requires",
             );
@@ -167,7 +163,7 @@ fn hand_out(ledger: &Ledger) {
         fs::copy(ledger.place.path("next.json"), &document).expect("copied");
         if number == 0 {
             ledger.place.fails(
-                &["start", "--dir", "new-0"],
+                "start --dir new-0",
                 1,
                 "predecessor_state: genesis.state is missing",
             );
@@ -190,7 +186,7 @@ fn lost(put: &[&str]) -> Ledger {
     ledger.write(24);
     ledger.done(put);
     ledger.settle();
-    let view = ledger.done(&["member", "list"])["view"].as_u64();
+    let view = ledger.done("member list")["view"].as_u64();
     assert!(view >= Some(1), "it has rotated before it dies");
     for (_, member) in std::mem::take(&mut ledger.running) {
         member.kill();
@@ -227,10 +223,7 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     hand_out(&ledger);
     ledger.running = start(&ledger);
     ledger.settle();
-    assert_eq!(
-        ledger.place.done(&["get", "order", "--dir", "new-1"]),
-        "paid\n"
-    );
+    assert_eq!(ledger.place.done("get order --dir new-1"), "paid\n");
     // What was used before executes nothing here.
     let again = ledger
         .place
@@ -240,9 +233,7 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     assert!(said.contains("has already succeeded"), "{said}");
     ledger.write(20);
     ledger.settle();
-    let certified = ledger
-        .place
-        .done(&["get", "k0", "--certified", "--dir", "new-2"]);
+    let certified = ledger.place.done("get k0 --certified --dir new-2");
     assert_eq!(
         certified, "value\n",
         "of the old ledger, proved by the new one"
@@ -273,7 +264,7 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
 /// The successor's archive has the inherited history, and its proofs say that it is inherited.
 fn read_from_the_archive(ledger: &Ledger) {
     let run = |line: &str| {
-        let output = ledger.place.run(&Vec::from_iter(line.split(' ')));
+        let output = ledger.place.run(line);
         assert_eq!(code(&output), 0, "{line}: {}", err(&output));
         String::from_utf8_lossy(&output.stdout).into_owned() + &err(&output)
     };

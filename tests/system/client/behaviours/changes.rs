@@ -28,7 +28,7 @@ fn all_clients_behave_alike() {
 #[test]
 #[ignore = "long: variations with a faulty member"]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).quick_with(&[]).check(rows![
+    Topic::of_four("").quick_with(&[]).check(rows![
         an_agreement_writes_when_it_executes,
         a_member_cannot_omit_a_change,
         the_end_of_a_removal_causes_another_reload,

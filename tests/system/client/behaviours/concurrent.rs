@@ -14,7 +14,7 @@ const PUTS: usize = 64;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--members", "1"])
+    Topic::new("--members 1")
         .quick_with(&["python"])
         .check(rows![
             concurrent_puts_share_requests,

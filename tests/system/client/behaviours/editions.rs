@@ -42,7 +42,7 @@ fields.text = { type = 'text', optional = true }
 
 #[test]
 fn all_clients_behave_alike() {
-    let proposed = Topic::new(&["--names", "alice,bob"])
+    let proposed = Topic::new("--names alice,bob")
         .quick_with(&[])
         .prepare(|scene| {
             scene

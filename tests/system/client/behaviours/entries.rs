@@ -15,21 +15,19 @@ const TAG_DIGITS: usize = 64;
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--names", "alice"])
-        .quick_with(&[])
-        .check(rows![
-            one_program_handles_every_kind_of_space,
-            a_confidential_entry_is_unreadable_for_others,
-            a_forgettable_value_is_withheld_on_request,
-            a_closed_key_is_neither_absent_nor_the_end_of_a_listing,
-            a_rejected_write_is_an_error,
-            a_write_with_an_id_executes_once,
-            one_transaction_spans_every_kind_of_space,
-            fields_are_set_once_in_every_kind_of_space,
-            a_value_that_looks_like_a_digest_is_never_mistaken_for_one,
-            a_mistyped_prefix_publishes_no_secret,
-            a_running_writer_publishes_nothing_after_its_space_is_removed,
-        ]);
+    Topic::new("--names alice").quick_with(&[]).check(rows![
+        one_program_handles_every_kind_of_space,
+        a_confidential_entry_is_unreadable_for_others,
+        a_forgettable_value_is_withheld_on_request,
+        a_closed_key_is_neither_absent_nor_the_end_of_a_listing,
+        a_rejected_write_is_an_error,
+        a_write_with_an_id_executes_once,
+        one_transaction_spans_every_kind_of_space,
+        fields_are_set_once_in_every_kind_of_space,
+        a_value_that_looks_like_a_digest_is_never_mistaken_for_one,
+        a_mistyped_prefix_publishes_no_secret,
+        a_running_writer_publishes_nothing_after_its_space_is_removed,
+    ]);
 }
 
 struct Space {
@@ -140,7 +138,7 @@ fn prove(scene: &mut Scene<'_>, key: &str) -> Value {
     let genesis = "--genesis=ledger/genesis.json";
     scene
         .place
-        .done(&["verify", genesis, "--proof=entry.proof"]);
+        .done(&format!("verify {genesis} --proof=entry.proof"));
     proof
 }
 

@@ -18,7 +18,7 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::of_four(&[])
+    Topic::of_four("")
         .quick_with(&[])
         .prepare(change_view)
         .check(rows![

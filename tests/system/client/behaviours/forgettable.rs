@@ -27,7 +27,7 @@ fn all_clients_behave_alike() {
 #[test]
 #[ignore = "long: variations with a faulty member"]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).quick_with(&["python"]).check(rows![
+    Topic::of_four("").quick_with(&["python"]).check(rows![
         a_plain_value_stays_out_of_a_recreated_space,
         a_forgettable_value_is_checked_against_its_digest,
     ]);

@@ -26,7 +26,7 @@ const EXPIRY_BLOCKS_MAX: u64 = 40;
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&[]).quick_with(&["javascript"]).then(rows![
+    let scratch_pad = Topic::new("").quick_with(&["javascript"]).then(rows![
         an_attempt_in_flight_cannot_execute_after_its_key_was_replaced,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
@@ -38,7 +38,7 @@ fn all_clients_behave_alike() {
 #[test]
 #[ignore = "long: variations with a faulty member"]
 fn all_clients_behave_alike_with_four_members() {
-    Topic::of_four(&[]).quick_with(&[]).check(rows![
+    Topic::of_four("").quick_with(&[]).check(rows![
         a_retry_that_a_member_keeps_cannot_execute_later,
         a_retry_from_another_machine_has_the_same_bytes,
         one_false_height_does_not_move_the_expiry,
@@ -55,7 +55,7 @@ fn all_clients_behave_alike_with_four_members() {
 #[ignore = "long: repeats a row on other formats"]
 fn ledgers_of_earlier_formats_remember_a_retry_too() {
     for format in tiered(&["1"][..], &["1", "2"]) {
-        Topic::of_four(&["--format", format, "--application", "kv"])
+        Topic::of_four(&format!("--format {format} --application kv"))
             .quick_with(&[])
             .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
     }
@@ -64,7 +64,7 @@ fn ledgers_of_earlier_formats_remember_a_retry_too() {
 #[test]
 fn an_id_outlives_its_transaction_with_every_client() {
     let place = Place::new();
-    place.found(&["--names", "alice"]);
+    place.found("--names alice");
     for file in ["ledger/genesis.json", "ledger/alice/genesis.json"] {
         let text = fs::read(place.path(file)).expect("a genesis file");
         let mut genesis: Value = serde_json::from_slice(&text).expect("JSON");

@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--members", "1"])
+    Topic::new("--members 1")
         .quick_with(&["cli"])
         .prepare(write_histories)
         .check(rows![

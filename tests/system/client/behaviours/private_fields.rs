@@ -37,7 +37,7 @@ price = { type = 'text', optional = true, readers = ['seller'] }
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"]).quick_with(&[]);
+    let topic = Topic::new("--names alice").quick_with(&[]);
     let topic = topic.then(rows![nothing_is_sent_without_the_list_of_public_fields]);
     let topic = topic.prepare(|scene| {
         scene.place.write("rulebook.toml", RULEBOOK);
@@ -266,7 +266,7 @@ fn a_key_that_is_no_reader_changes_only_the_public_part(scene: &mut Scene<'_>) {
     scene.settle();
     let whole = scene
         .place
-        .done(&["get", &key, "--dir=ledger", "--as=alice"]);
+        .done(&format!("get {key} --dir=ledger --as=alice"));
     assert!(whole.contains(SECRET) && whole.contains("due"), "{whole}");
 }
 

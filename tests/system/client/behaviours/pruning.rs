@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::of_four(&["--application", "kv", "--checkpoint-blocks", "16"])
+    let topic = Topic::of_four("--application kv --checkpoint-blocks 16")
         .quick_with(&[])
         .prepare(prune);
     topic.check(rows![

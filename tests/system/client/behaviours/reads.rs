@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, change_view, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::of_four(&[])
+    let scratch_pad = Topic::of_four("")
         .quick_with(&[])
         .prepare(change_view)
         .then(rows![
@@ -28,11 +28,9 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn all_clients_confirm_an_absence_from_the_map() {
-    Topic::of_four(&["--format", "6"])
-        .quick_with(&[])
-        .check(rows![
-            an_absence_counts_only_if_the_ordered_tree_confirms_it
-        ]);
+    Topic::of_four("--format 6").quick_with(&[]).check(rows![
+        an_absence_counts_only_if_the_ordered_tree_confirms_it
+    ]);
 }
 
 fn a_read_takes_no_invented_value(scene: &mut Scene<'_>) {
@@ -133,8 +131,8 @@ fn an_outdated_answer_about_a_space_lets_no_plain_value_out(scene: &mut Scene<'_
     scene.connect_within(&urls, 2);
     scene.call(&write("transact", &key, SECRET));
     scene.settle();
-    let tail = ["tail", "--dir=ledger", "--from=0", "-o", "json"];
-    let chain = scene.place.done(&tail);
+    let tail = "tail --dir=ledger --from=0 -o json";
+    let chain = scene.place.done(tail);
     assert!(chain.contains("nothing personal"), "{chain}");
     assert!(!chain.contains(SECRET), "{chain}");
 }

@@ -16,7 +16,7 @@ const IN_USE: &str = "cannot tell whether";
 
 #[test]
 fn a_retry_survives_a_new_key_and_a_closing() {
-    Topic::new(&[])
+    Topic::new("")
         .quick_with(&[])
         .prepare(set_up_member)
         .check(rows![
@@ -29,7 +29,7 @@ fn a_retry_survives_a_new_key_and_a_closing() {
 #[test]
 #[ignore = "long: restores a ledger three times"]
 fn a_retry_survives_restores_and_a_new_key() {
-    Topic::new(&["--members", "1"])
+    Topic::new("--members 1")
         .quick_with(&[])
         .prepare(set_up_member)
         .then(rows![each_kind_of_write_executes])
@@ -146,7 +146,7 @@ fn each_kind_of_write_executes(scene: &mut Scene<'_>) {
         private(scene, "prices/"),
         scene.signer
     );
-    let change = scene.place.program(&Vec::from_iter(change.split(' ')));
+    let change = scene.place.program(&change);
     let change = Arc::new(Mutex::new(Some(change)));
     let pending = Arc::clone(&change);
     let overtake = move |body: Vec<u8>| {

@@ -32,7 +32,7 @@ fields = { name = 'text' }
 #[test]
 #[ignore = "long: counts round trips through slow proxies"]
 fn all_clients_behave_alike() {
-    let topic = Topic::of_four(&[])
+    let topic = Topic::of_four("")
         .quick_with(&["javascript"])
         .prepare(|scene| scene.run("submit put present value"));
     let scratch_pad = topic.then(rows![

@@ -21,7 +21,7 @@ const BIDS: &str = "_private/alice/Bids/";
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&["--names", "alice,mallory"])
+    let scratch_pad = Topic::new("--names alice,mallory")
         .quick_with(&["python", "javascript"])
         .then(rows![
             an_agreement_fails_after_its_space_has_changed,
@@ -42,7 +42,7 @@ fn all_clients_behave_alike() {
 
 #[test]
 fn only_a_ledger_that_admits_any_key_is_a_scratch_pad() {
-    Topic::new(&["--names", "alice", "--format", "7", "--clients", "members"])
+    Topic::new("--names alice --format 7 --clients members")
         .quick_with(&["cli"])
         .check(rows![a_value_needs_a_space]);
 }
@@ -69,9 +69,7 @@ fn create_spaces(scene: &mut Scene<'_>) {
 
 /// `submit -` notices a new space before its next line, regardless of how it was created.
 fn stream_to_new_spaces(scene: &mut Scene<'_>) {
-    let mut command = scene
-        .place
-        .program(&["submit", "-", "--dir=ledger", "--as=alice"]);
+    let mut command = scene.place.program("submit - --dir=ledger --as=alice");
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = Running(command.spawn().expect("it starts"));
     let mut input = child.0.stdin.take().expect("piped");

@@ -45,7 +45,7 @@ fn every_invisible_character_is_shown(scene: &mut Scene<'_>) {
         let id = id.as_str().expect("an id");
         let terms = scene
             .place
-            .done(&["agreement", "show", id, "--dir", "ledger"]);
+            .done(&format!("agreement show {id} --dir ledger"));
         assert!(terms.contains(r#""paid/17\u200d""#), "{terms}");
         terms.replace('\n', "")
     } else {
@@ -191,6 +191,6 @@ fn joint_owners_can_have_a_space_after_the_comma(scene: &mut Scene<'_>) {
     scene.settle();
     let shown = scene
         .place
-        .json(&["space", "show", &prefix, "--dir", "ledger"]);
+        .json(&format!("space show {prefix} --dir ledger"));
     assert_eq!(shown["spaces"][0]["owner"], "member-0,member-1");
 }

@@ -28,7 +28,7 @@ fields.status.one_of = ['due', 'paid']
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--names", "alice"])
+    let topic = Topic::new("--names alice")
         .quick_with(&["python"])
         .prepare(|scene| {
             scene.place.write("rulebook.toml", RULEBOOK);

@@ -15,7 +15,7 @@ const TITLE: &str = "Pallet 7 <b>é</b>";
 
 #[test]
 fn all_clients_behave_alike() {
-    let scratch_pad = Topic::new(&["--names", "alice"])
+    let scratch_pad = Topic::new("--names alice")
         .quick_with(&["javascript"])
         .then(rows![
             a_feed_has_the_whole_new_value_of_each_record,

@@ -28,7 +28,7 @@ const EXPORT: &str = "consortium rulebook export";
 
 #[test]
 fn all_clients_behave_alike() {
-    Topic::new(&["--names", "alice", "--format", "5"])
+    Topic::new("--names alice --format 5")
         .quick_with(&["python", "javascript"])
         .prepare(store_old_values)
         .then(rows![

@@ -353,13 +353,7 @@ fn a_hidden_name_is_only_a_claim(scene: &mut Scene<'_>) {
             is_claimed
         );
         if scene.is_command_line() {
-            let verify = [
-                "verify",
-                "--genesis",
-                "ledger/genesis.json",
-                "--proof",
-                name,
-            ];
+            let verify = format!("verify --genesis ledger/genesis.json --proof {name}");
             assert_eq!(scene.place.done(&verify).contains("claim"), is_claimed);
         }
     }

@@ -73,7 +73,7 @@ fn clients_reach_a_member_behind_nginx_and_follow_its_new_certificate() {
     configure(&place, "alice", &settings);
     let member = start_all(&place, "alice");
     let status = format!("status --api {proxy} --dir ledger/alice");
-    let succeeds = |line: &str| place.run(&Vec::from_iter(line.split(' '))).status.success();
+    let succeeds = |line: &str| place.run(line).status.success();
     with_all_clients(&place, |scenes| {
         for scene in &mut *scenes {
             sign_up(scene, "alice");
@@ -208,7 +208,7 @@ fn a_job_finds_its_member_again_although_a_newcomer_joined_before_the_outage() {
         "deliver erp --key erp --genesis ledger/genesis.json --api {} -- /bin/cat",
         url(place, "alice")
     );
-    let mut deliver = place.program(&Vec::from_iter(line.split(' ')));
+    let mut deliver = place.program(&line);
     deliver.stderr(fs::File::create(place.path("erp.log")).expect("a file"));
     let _job = Running(deliver.stdout(Stdio::null()).spawn().expect("it starts"));
     let report = place.path("ledger/alice/databases/deliver-erp.json");
