@@ -249,9 +249,9 @@ fn proved(place: &Place, member: &str) {
 
     // Another ledger's genesis file is no reason to replace healthy snapshots.
     let other = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/genesis.json");
-    let line = ["checkpoint", "verify", "--genesis", other, "--dir", member];
+    let words = ["checkpoint", "verify", "--genesis", other, "--dir", member];
     place.fails(
-        &line,
+        &words,
         4,
         "verification_failed: next: this member belongs to another",
     );

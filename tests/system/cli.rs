@@ -416,14 +416,9 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
     assert_eq!(code(&absent), 1);
     assert_eq!(json(&absent)["value"], Value::Null);
     for file in ["put.proof", "get.proof"] {
-        let words = [
-            "verify",
-            "--genesis",
-            "ledger/genesis.json",
-            "--proof",
-            file,
-        ];
-        assert_eq!(code(&place.run(&words)), 0, "{file}");
+        place.done(&format!(
+            "verify --genesis ledger/genesis.json --proof {file}"
+        ));
     }
     let tail = ask("tail --from 0");
     let first = out(&tail);

@@ -3,7 +3,7 @@
 
 use std::time::SystemTime;
 
-use consortium::api::statements::KeyToken;
+use consortium::api::statements::{KeyToken, Statement};
 use consortium::client::Keystore;
 use consortium::crypto::Digest;
 

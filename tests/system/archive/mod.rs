@@ -1,10 +1,8 @@
-//! Archives of the built program: members that write to one place at once, what is found in it, and
-//! a ledger that goes on after every member is gone.
+//! Archives in the emulators of cloud stores (`support/stores.rs`), to which several members write
+//! at once.
 //!
-//! Source: `docs/operate/archive.md`. In: folders, and stores of clouds on this machine.
-//! Out: what the program says. Holds: everything that was acknowledged is read from the successor.
-//! Elsewhere: the objects' bytes (`node::archive`), successors from folders (`restore.rs`), the
-//! stores (`support/stores.rs`).
+//! The unit tests of `consortium-offline` check the objects' bytes, and `restore` starts
+//! successors.
 
 mod loss;
 mod outage;

@@ -4,7 +4,7 @@
 
 mod lasting;
 
-use consortium::api::statements::{Greeting, KeyToken, Unverified};
+use consortium::api::statements::{Greeting, KeyToken, Statement, Unverified};
 use consortium::crypto::{Digest, SecretKey};
 
 use crate::access::keys::{chain, command, configure, start_all, url};
