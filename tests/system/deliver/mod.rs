@@ -174,7 +174,7 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     place.write("receiver.secret", NEW_SECRET);
     bob(place, "submit put a/4 four");
     await_request("a/4", 401);
-    place.write("hook.secret", &[OLD_SECRET, NEW_SECRET].concat());
+    place.write("hook.secret", [OLD_SECRET, NEW_SECRET].concat());
     await_request("a/4", 204);
     place.until("a healthy job", || {
         (code(&place.run(&format!("status --check --dir {BOB}"))) == 0).then_some(())
@@ -210,7 +210,7 @@ fn a_webhook_in_binary_mode_gets_headers_and_json_and_can_pause_or_end_the_deliv
     };
 
     // Editors on Windows add a byte order mark.
-    place.write("hook.secret", &format!("\u{feff}{OLD_SECRET}"));
+    place.write("hook.secret", format!("\u{feff}{OLD_SECRET}"));
     place.write("headers", "\u{feff}Authorization: Bearer hush1\r\n");
     let options = format!(
         "--prefix a/ --to {url} --secret-file hook.secret --headers-file headers --binary-mode \

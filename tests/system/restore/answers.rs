@@ -228,7 +228,7 @@ fn two_restores_with_wrong_clocks_change_no_answer() {
     shell.keep_identity("alice", "second");
     shell.0.write(
         "second.json",
-        &shell.done("key generate --dir second --name alice"),
+        shell.done("key generate --dir second --name alice"),
     );
     let restore = "restore --dir first --founder second.json --out second/genesis.json";
     fast.warns(shell, restore, "months ahead");
@@ -270,7 +270,7 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     // A successor must not be dated before its predecessor's last block.
     let mut early = shell.0.genesis_in("whole");
     early.founded_us = shell.0.genesis_in("ledger").founded_us;
-    shell.0.write("early.json", &early.to_json());
+    shell.0.write("early.json", early.to_json());
     let old = "--predecessor ledger/genesis.json --predecessor-archive backup";
     shell.0.says(
         &format!("verify --genesis early.json {old}"),
