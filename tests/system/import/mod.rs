@@ -312,7 +312,7 @@ fn a_killed_import_leaves_no_row_without_its_value() {
 }
 
 #[test]
-fn a_row_in_an_open_agreement_gets_no_second_number() {
+fn a_numbered_row_is_neither_written_twice_nor_taken_for_the_record_of_another_key() {
     let ledger = Ledger::of("alice");
     ledger.done("client add partner");
     ledger.write(
@@ -332,6 +332,17 @@ fn a_row_in_an_open_agreement_gets_no_second_number() {
 
     ledger.write("rows.csv", "text\nnoise\n");
     assert_ne!(ledger.done(import), id);
+
+    let update = "import rows.csv --prefix tickets/ --existing update";
+    ledger.write("rows.csv", "text\nsmell\n");
+    ledger.done(update);
+    ledger.done(update);
+    assert_eq!(ledger.versions("tickets/"), [1]);
+
+    ledger.done("client add clerk --writes all");
+    let other = format!("{update} --key clerk --dir ledger");
+    let said = err(&ledger.place.run(&Vec::from_iter(other.split(' '))));
+    assert!(said.contains("it has the values of 'tickets/"), "{said}");
 }
 
 #[test]

@@ -90,8 +90,10 @@ impl Judge {
                 unknown.insert(Box::pin(self.read_series(space, &stem, next)).await?)
             }
         };
-        if let Some(key) = series.claim(space, &row.value) {
-            if self.existing == Existing::Stop {
+        if let Some(entries::Entry { key, client, .. }) = series.claim(space, &row.value) {
+            // Only a record that this key has created can be from an earlier import with updates.
+            let is_own = client == Some(self.client.public());
+            if self.existing == Existing::Stop || (self.existing != Existing::Keep && !is_own) {
                 return Ok(Some(format!(
                     "it has the values of '{}'. If that is its record from an earlier import, keep \
                      existing records. If it is a new one, state its number",
@@ -249,9 +251,9 @@ impl Series {
         alike.find(|record| record.value.as_ref().is_none_or(is_same))
     }
 
-    /// Removes the first record that has the values of `row`, and returns its key. A field that we
+    /// Removes the first record that has the values of `row`, and returns it. A field that we
     /// cannot read may have had any value, for example before it was erased.
-    fn claim(&mut self, space: &Space, row: &[u8]) -> Option<Bytes> {
+    fn claim(&mut self, space: &Space, row: &[u8]) -> Option<entries::Entry> {
         let is_same = |record: &entries::Entry| {
             let (Content::Value(value), Some(mut stated)) = (&record.content, fields_of(row))
             else {
@@ -265,7 +267,7 @@ impl Series {
 
         let alike = self.unclaimed.get_mut(&fingerprint(space, row))?;
         let index = alike.iter().position(is_same)?;
-        Some(alike.remove(index)?.key)
+        alike.remove(index)
     }
 }
 
