@@ -251,8 +251,14 @@ fn is_distinctive(words: &str) -> bool {
     words.len() >= NAME_BYTES_MIN
 }
 
+/// People often type a name without its capitals and accents.
 fn folded(text: &str) -> String {
-    text.to_lowercase().nfc().collect()
+    let is_accent = |letter: &char| ('\u{300}'..='\u{36f}').contains(letter);
+    let text = text.to_lowercase();
+    text.nfd()
+        .filter(|letter| !is_accent(letter))
+        .nfc()
+        .collect()
 }
 
 fn words_in(text: &str) -> Vec<String> {
@@ -272,6 +278,7 @@ mod tests {
         for (text, value, is_quote) in [
             ("Refund for LOVELACE", "Ada Lovelace", true),
             ("Mu\u{308}ller's orders", "Eva Müller", true),
+            ("muller", "Eva Müller", true),
             ("Call Wu Li", "Wu Li", true),
             ("to ada@a.example", "ada@a.example", true),
             ("Born 1815-12-10", "1815-12-10", true),
