@@ -17,6 +17,14 @@ pub struct LocalKey {
     pub secret: SecretKey,
 }
 
+impl LocalKey {
+    /// Returns whether the key has been replaced. It may have leaked, so nothing may name or trust
+    /// it again unless the operator asks for just that key.
+    pub fn is_revoked(&self) -> bool {
+        self.file.starts_with(REVOKED_PREFIX)
+    }
+}
+
 /// The keystores that a procedure uses. A missing one is an error only when it is needed, because
 /// many procedures never use it.
 pub struct Home {

@@ -23,7 +23,7 @@ use consortium_records::{Who, company_readers_prefix};
 
 use self::owed::Notes;
 use crate::field_spaces;
-use crate::home::{self, Home, REVOKED_PREFIX};
+use crate::home::{self, Home};
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{self, Procedure, Reporter, RunError};
 use crate::rejection::{self, Rejection};
@@ -322,11 +322,8 @@ impl<'a> Repair<'a> {
 
         let mut secrets = vec![signer.clone()];
         if !spaces.is_empty() {
-            // A replaced key may have leaked, so it is not trusted if it gets a name again.
             let local = home.keys(|error| report(Event::UnreadableKey(error)));
-            let current = local
-                .into_iter()
-                .filter(|key| !key.file.starts_with(REVOKED_PREFIX));
+            let current = local.into_iter().filter(|key| !key.is_revoked());
             secrets.extend(current.map(|key| key.secret));
         }
 

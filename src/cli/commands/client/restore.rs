@@ -3,9 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use consortium_crypto::SecretKey;
 use consortium_datadir::member_dir;
-use consortium_engine_client::Keystore;
 use consortium_membership::register::NameRequest;
 use consortium_procedures::home::Home;
 use consortium_procedures::restore::clients::{Error, List, Request, RestoreClients};
@@ -63,10 +61,11 @@ pub(super) async fn run<K: Keys>(
             consent::parse::<NameRequest>(text.trim(), &member.name, "NAME")?,
         ));
     }
+    let home = Home::from_environment(Some(dir));
     let request = Request {
         member: &member.name,
         identity: &member.identity,
-        local: local_keys(),
+        local: home.keys(|error| say(format!("note: skipping a key: {error}"))),
         name_requests,
         scoped: args.may.iter().map(|(name, _)| name.clone()).collect(),
     };
@@ -79,7 +78,6 @@ pub(super) async fn run<K: Keys>(
         }
     }
 
-    let home = Home::from_environment(Some(dir));
     K::after_restore(targets, &home, &member, &outcome).await?;
 
     let done = Restored {
@@ -105,19 +103,6 @@ impl From<Error> for Failure {
             Error::Rights(error) => error.into(),
         }
     }
-}
-
-/// Returns the usable keys in the keystore.
-fn local_keys() -> Vec<SecretKey> {
-    let Ok(keystore) = Keystore::from_environment() else {
-        return Vec::new();
-    };
-
-    let keys = keystore.names().into_iter().flat_map(|name| {
-        let key = keystore.key(&name);
-        key.inspect_err(|error| say(format!("note: skipping the key {name}: {error}")))
-    });
-    keys.collect()
 }
 
 impl Restored {
@@ -146,13 +131,14 @@ impl Restored {
         Err(Failure::refused(
             ErrorName::KeyNotFound,
             format!(
-                "the keys of these clients are not in $CONSORTIUM_HOME: {}",
+                "the keys of these clients are not in $CONSORTIUM_HOME, or have been replaced: {}",
                 self.waiting.join(", ")
             ),
             format!(
                 "on each client's machine, run `consortium client consent MEMBER/NAME --genesis \
                  FILE` with the new genesis file, and save the output. Then repeat this command \
-                 with those files. To give a client up, remove it from {}",
+                 with those files. If a key was replaced after the restored state, name the new \
+                 one with `consortium client add NAME KEY`. To give a client up, remove it from {}",
                 path.display()
             ),
         ))

@@ -285,8 +285,11 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         let (new, file) = match self.given_key() {
             Some(new) => (new, None),
             None => {
-                let file = self.local(&old).map(|local| local.file.clone());
-                (self.create_key(&old)?, file)
+                // A revoked key that has got its name again keeps its file, and so does the new one.
+                let new = self.create_key(&old)?;
+                let is_revoked = self.local(&old).is_some_and(LocalKey::is_revoked);
+                let place = self.local(if is_revoked { &new } else { &old });
+                (new, place.map(|local| local.file.clone()))
             }
         };
 

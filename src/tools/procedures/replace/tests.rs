@@ -147,4 +147,21 @@ async fn an_interrupted_replacement_passes_the_name_to_one_new_key() {
     assert_ne!(new, old.public());
     assert_eq!(keystore.key("shop").unwrap().public(), new);
     assert_eq!(member().await.key_of("shop"), Some(new));
+
+    // An operator names the old key again, as for a handover, and replaces it once more.
+    let name_request =
+        NameRequest::make(&ledger.chain().await.unwrap(), &before.name, "shop", &old);
+    for act in [
+        Act::StrikeClient("shop".into()),
+        Act::ListClient("shop".into(), name_request),
+    ] {
+        member().await.submit(&ledger, &act, "shop").await.unwrap();
+    }
+    let newest = crate::run(fresh(&[]).await, &mut drop).await.unwrap().key;
+
+    let kept = home.keys(drop);
+    for (key, is_revoked) in [(old.public(), true), (new, false), (newest, false)] {
+        let local = kept.iter().find(|local| local.secret.public() == key);
+        assert_eq!(local.map(LocalKey::is_revoked), Some(is_revoked));
+    }
 }

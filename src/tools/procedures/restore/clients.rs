@@ -18,6 +18,7 @@ use consortium_membership::register::{Act, NameRequest};
 
 use super::former_clients::{FormerClients, ListError};
 use crate::client_rights::{LimitError, set_limit};
+use crate::home::LocalKey;
 use crate::ledger::{Ledger, RequestError};
 use crate::procedure::{History, Next, Procedure, Reporter};
 use crate::rights::{SwitchError, as_owner};
@@ -34,7 +35,7 @@ pub struct Request<'a> {
     pub member: &'a str,
     pub identity: &'a SecretKey,
     /// The keys on this machine.
-    pub local: Vec<SecretKey>,
+    pub local: Vec<LocalKey>,
     /// The name requests of other keys, each with the file that it was read from.
     pub name_requests: Vec<(PathBuf, Option<NameRequest>)>,
     /// The clients that are to get scopes afterwards.
@@ -169,8 +170,10 @@ impl<'a> RestoreClients<'a> {
         }
 
         let name_requests = former.into_iter().filter_map(|(name, key)| {
-            let secret = request.local.iter().find(|secret| secret.public() == key);
-            let made = secret.map(|secret| NameRequest::make(&chain, member, &name, secret));
+            // The restored state may be older than the key's replacement.
+            let mut files = request.local.iter();
+            let local = files.find(|local| local.secret.public() == key && !local.is_revoked());
+            let made = local.map(|local| NameRequest::make(&chain, member, &name, &local.secret));
             Some((name, made.or(given.get(&key).copied())?))
         });
         Ok(Self {

@@ -244,10 +244,14 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
     let successor = Ledger::new(vec![api], origin, Some(restored.genesis), LIMIT);
 
     let fresh = async |_: &[clients::Step]| {
+        let local = |file: &str, secret| crate::home::LocalKey {
+            file: file.into(),
+            secret,
+        };
         let request = clients::Request {
             member,
             identity,
-            local: vec![key(1)],
+            local: vec![local("near", key(1)), local("revoked-remote", key(2))],
             name_requests: Vec::new(),
             scoped: Vec::new(),
         };
