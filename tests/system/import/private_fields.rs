@@ -40,6 +40,10 @@ cost = { type = "integer", readers = ["alice"] }
 [spaces.offers]
 owner = "alice"
 fields = { buyer = "member", status = "text", price = "integer" }
+
+[spaces.lots]
+owner = "alice"
+fields = { name = "text", size = "integer", charge = { type = "integer", computed = "size * 2" } }
 "#;
 
 /// Starts a ledger of alice and bob whose spaces `invoices/` and `prices/` have private fields.
@@ -101,6 +105,17 @@ fn private_columns_are_imported_once_and_never_reach_a_member() {
     assert_eq!(record["status"], "agreed");
     assert_eq!(record["price"], 7_770_004);
     assert!(holding(&ledger.place.path("ledger"), b"777000").is_empty());
+
+    // An exported figure follows its edited input, but an edited figure is still checked.
+    ledger.done(r#"submit put lots/1 {"name":"sheets","size":10}"#);
+    let export = ledger.done("list lots/ -o csv --fields");
+    ledger.write("export.csv", export.replace("\"20\"", "\"21\""));
+    let replacing = "import export.csv --existing replace";
+    ledger.fails(replacing, 1, "invalid_record: charge must be 20");
+    ledger.write("export.csv", export.replace("\"10\"", "\"30\""));
+    ledger.done(replacing);
+    let record: Value = serde_json::from_str(&ledger.done("get lots/1")).expect("JSON");
+    assert_eq!(record["charge"], 60);
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Importer<'_> {
                 return Err(Error::Batch { reason });
             }
         }
-        if self.has_update(&writes) && self.refresh(rows, &mut writes).await? {
+        if self.needs_records(&writes) && self.refresh(rows, &mut writes).await? {
             return Err(Error::RejectedAfterTrial);
         }
         let Some(transaction) = transaction_of(&writes) else {

@@ -40,7 +40,7 @@ pub(super) struct Row {
     offset: u64,
     entry: Entry,
     plan: Plan,
-    /// These come from the latest [`Decision`] of an update.
+    /// These come from the latest [`Decision`].
     merged: Option<Vec<u8>>,
     refusal: Option<Refusal>,
     /// The result of its write, if that was sent.
@@ -130,7 +130,7 @@ impl Importer<'_> {
         step: Step,
     ) -> Result<Vec<Row>, Error> {
         // The spool has only the rows, so that no decrypted field reaches a temporary file.
-        if self.has_update(&batch) {
+        if self.needs_records(&batch) {
             self.refresh(rows, &mut batch).await?;
         }
 
@@ -205,8 +205,11 @@ impl Importer<'_> {
         Ok(batch)
     }
 
-    pub(super) fn has_update(&self, rows: &[Row]) -> bool {
-        rows.iter().any(|row| self.judge.is_update(&row.entry))
+    /// Returns whether what is written for one of `rows` depends on its record.
+    pub(super) fn needs_records(&self, rows: &[Row]) -> bool {
+        rows.iter().any(|row| {
+            self.judge.is_update(&row.entry) || self.judge.may_have_old_figures(&row.entry)
+        })
     }
 
     /// Plans the rows again from the keys' current versions, and returns whether a plan changed.

@@ -18,6 +18,7 @@ use super::plan::{Found, Plan};
 use super::private::{self, Records};
 use super::rows::Rows;
 use super::spool::Spool;
+use super::update::merge;
 use super::{Error, Event, Existing, Importer, Judge, Problem};
 use crate::procedure::Reporter;
 
@@ -234,7 +235,16 @@ impl Judge {
         };
         let space = self.private_space(&entry.key);
         let new = self.filled_from(&entry.key, &entry.value, old.unwrap_or_default());
-        Ok(Decision::new(plan, &new, old, space))
+        let mut decision = Decision::new(plan, &new, old, space);
+
+        if plan.version().is_some()
+            && self.may_have_old_figures(entry)
+            && let Some((_, changed)) = old.and_then(|old| merge(old, &entry.value))
+        {
+            let value = entry.value.clone();
+            decision.merged = Some(self.without_computed(&entry.key, value, &changed));
+        }
+        Ok(decision)
     }
 
     /// Compares a row with the version `now`.

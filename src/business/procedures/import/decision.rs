@@ -21,7 +21,7 @@ pub struct Decision {
     pub removed_fields: Vec<String>,
     /// The private fields of which each company becomes a reader.
     pub new_readers: BTreeMap<String, BTreeSet<String>>,
-    /// The whole record that an update writes instead of the row's value.
+    /// The record that is written instead of the row's value, for example by an update.
     pub merged: Option<Vec<u8>>,
     /// The reason for [`Plan::Refused`].
     pub refusal: Option<Refusal>,

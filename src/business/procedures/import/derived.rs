@@ -216,7 +216,14 @@ impl Judge {
         }
     }
 
-    /// Removes the computed fields that an update has not `changed`, because their inputs may have.
+    /// Returns whether `row` is the export of a record, and so may repeat computed values whose
+    /// inputs its user has edited.
+    pub(super) fn may_have_old_figures(&self, row: &Entry) -> bool {
+        let is_exported = row.exported_version.is_some_and(|version| version > 0);
+        is_exported && self.derived_space(&row.key).is_some()
+    }
+
+    /// Removes the computed fields that a row has not `changed`, because their inputs may have.
     /// Those that name readers stay, so that the write is refused if it would get other readers.
     pub(super) fn without_computed(
         &self,

@@ -207,7 +207,7 @@ impl Judge {
 
 /// Returns `old` with the values of `row`, and the names of the changed fields, unless one of them
 /// is not a JSON object. A null is like an empty cell, and changes nothing.
-fn merge(old: &[u8], row: &[u8]) -> Option<(Vec<u8>, Vec<String>)> {
+pub(super) fn merge(old: &[u8], row: &[u8]) -> Option<(Vec<u8>, Vec<String>)> {
     let mut fields = fields_of(old)?;
     let mut changed_fields = Vec::new();
     for (name, new) in fields_of(row)? {
