@@ -235,4 +235,12 @@ fn an_old_file_does_not_bring_back_an_erased_field() {
     assert_eq!(ledger.import(options), [0, 0, 1, 1]);
     let note = "skips 1 of 2 rows*erased*submit put";
     ledger.fails(&format!("import {options}"), 0, note);
+
+    // A skipped row with another change fails the import, after the other rows have been written.
+    for (existing, status) in [("replace", "sent"), ("update", "paid")] {
+        ledger.write("invoices.csv", file.replace("due", status));
+        let line = format!("import invoices.csv --prefix invoices/ --existing {existing}");
+        ledger.fails(&line, 1, "incomplete: 1 row");
+        assert!(ledger.done("get invoices/2").contains(status));
+    }
 }

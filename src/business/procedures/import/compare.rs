@@ -13,7 +13,7 @@ use consortium_records::{Answer, LIMIT_MAX, Next, Query, Range, Version};
 use consortium_sheets::{Entry, is_same_value};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::decision::Decision;
+use super::decision::{Decision, filled_fields};
 use super::plan::{Found, Plan};
 use super::private::{self, Records};
 use super::rows::Rows;
@@ -43,6 +43,8 @@ struct Effects {
     removed: BTreeMap<String, u64>,
     /// The most that the fields which an update keeps add to any row.
     kept_bytes_max: usize,
+    /// The number of rows that are skipped because of an erasure, although they have other changes.
+    dropped_rows: u64,
 }
 
 impl Importer<'_> {
@@ -101,6 +103,9 @@ impl Importer<'_> {
         self.mark(&rows.spool, matches, &mut effects).await?;
         rows.overhead_bytes += effects.kept_bytes_max;
         report(Event::Removes(effects.removed));
+        report(Event::DropsChanges {
+            rows: effects.dropped_rows,
+        });
         Ok(())
     }
 
@@ -127,14 +132,15 @@ impl Importer<'_> {
             spool.mark(found.offset, decision.plan.to_mark())?;
             let merged_bytes = decision.merged.as_ref().map_or(0, Vec::len);
             let kept_bytes = merged_bytes.saturating_sub(entry.value.len());
-            Ok::<_, Error>((decision.removed_fields, kept_bytes))
+            Ok::<_, Error>((decision.removed_fields, kept_bytes, decision.drops_changes))
         };
 
         let marked = stream::iter(matches)
             .map(mark)
             .buffer_unordered(FETCHES_MAX);
-        let marked: Vec<(Vec<String>, usize)> = marked.try_collect().await?;
-        for (names, kept_bytes) in marked {
+        let marked: Vec<(Vec<String>, usize, bool)> = marked.try_collect().await?;
+        for (names, kept_bytes, drops_changes) in marked {
+            effects.dropped_rows += u64::from(drops_changes);
             effects.kept_bytes_max = effects.kept_bytes_max.max(kept_bytes);
             for name in names {
                 let removed = &mut effects.removed;
@@ -235,6 +241,17 @@ impl Judge {
         };
         let space = self.private_space(&entry.key);
         let new = self.filled_from(&entry.key, &entry.value, old.unwrap_or_default());
+        if found == Found::Forgotten
+            && let Content::Value(old) = &content
+            && let Some((_, mut changed)) = merge(old, &new)
+        {
+            let stated = filled_fields(&new);
+            let is_removed =
+                |name: &String| !stated.contains_key(name) && !entry.hidden_fields.contains(name);
+            changed.extend(filled_fields(old).into_keys().filter(is_removed));
+            return self.keep_erased(&entry.key, &changed).await;
+        }
+
         let mut decision = Decision::new(plan, &new, old, space);
 
         if plan.version().is_some()

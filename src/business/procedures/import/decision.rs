@@ -25,6 +25,8 @@ pub struct Decision {
     pub merged: Option<Vec<u8>>,
     /// The reason for [`Plan::Refused`].
     pub refusal: Option<Refusal>,
+    /// Whether the row is skipped because of an erasure, although it changes other fields too.
+    pub drops_changes: bool,
 }
 
 impl Decision {
@@ -37,6 +39,7 @@ impl Decision {
             new_readers: BTreeMap::new(),
             merged: None,
             refusal: None,
+            drops_changes: false,
         }
     }
 

@@ -155,6 +155,10 @@ pub enum Event {
     },
     /// The rows would remove these fields, each from this many entries.
     Removes(BTreeMap<String, u64>),
+    /// This many rows are skipped because of an erasure, although they change other fields too.
+    DropsChanges {
+        rows: u64,
+    },
     Problem(Problem),
     /// The agreement was submitted. Its result is its id, unless it was rejected.
     Proposed {

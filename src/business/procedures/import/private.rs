@@ -13,9 +13,9 @@ use consortium_records::Version;
 use consortium_rulebook::Space;
 use consortium_sheets::{Entry, is_same_value};
 
-use super::decision::{Fields, filled_fields, to_json};
-use super::plan::Found;
-use super::{Error, Judge};
+use super::decision::{Decision, Fields, filled_fields, to_json};
+use super::plan::{Found, Plan};
+use super::{Error, Existing, Judge};
 
 /// Whole records by their keys.
 pub(super) type Records = BTreeMap<Bytes, entries::Entry>;
@@ -103,6 +103,25 @@ impl Judge {
             Some(names) => names.iter().any(|name| erased.contains(name)),
             None => !erased.is_empty(),
         })
+    }
+
+    /// Decides about a row that is skipped because of an erasure. It would have `changed` these
+    /// fields of the record at `key`.
+    pub(super) async fn keep_erased(
+        &self,
+        key: &[u8],
+        changed: &[String],
+    ) -> Result<Decision, Error> {
+        let mut decision = Decision::without_effects(Plan::Keep, true);
+
+        // A forgettable value is erased as a whole, so it has no other fields.
+        let is_overwriting = matches!(self.existing, Existing::Update | Existing::Replace);
+        if is_overwriting && self.private_space(key).is_some() {
+            let key = Bytes::copy_from_slice(key);
+            let erased = Box::pin(self.entries.erased_fields(&key)).await?;
+            decision.drops_changes = changed.iter().any(|name| !erased.contains(name));
+        }
+        Ok(decision)
     }
 }
 

@@ -126,7 +126,7 @@ impl Judge {
         if fills_erased_field(row, record)
             || !is_current && self.was_ever_forgotten(stored_key, now, fields).await?
         {
-            return skip(Plan::Keep);
+            return self.keep_erased(&row.key, &changed).await;
         }
 
         // A field that we cannot compare would be written again by every run.

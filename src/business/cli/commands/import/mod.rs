@@ -221,7 +221,8 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
     let import = import.map_err(|error| report.explain(error))?;
     let result = consortium_procedures::run(import, &mut |event| report.show(event)).await;
     if let Some((operation, submitted)) = report.proposed.take() {
-        return announce(common, &client, &args.with, &operation, &submitted).await;
+        announce(common, &client, &args.with, &operation, &submitted).await?;
+        return report.require_complete();
     }
     report.finish(result)
 }

@@ -46,6 +46,8 @@ pub(super) struct Report<'a> {
     /// The number of written rows, once the writing has begun.
     written: Option<u64>,
     skipped: u64,
+    /// The number of rows whose changes are lost, because their records have erased fields.
+    dropped_rows: u64,
     problems: u64,
     /// The exit code for the first problem, and the last advice that was printed.
     exit: Option<Exit>,
@@ -72,6 +74,7 @@ impl<'a> Report<'a> {
             columns: Columns::default(),
             written: None,
             skipped: 0,
+            dropped_rows: 0,
             problems: 0,
             exit: None,
             advice: String::new(),
@@ -117,6 +120,7 @@ impl<'a> Report<'a> {
                     ));
                 }
             }
+            Event::DropsChanges { rows } => self.dropped_rows = rows,
             Event::Problem(problem) => self.problem(self.explain_problem(problem)),
             Event::Settled { rows, counts } => {
                 if let Some(written) = &mut self.written {
@@ -324,7 +328,7 @@ impl<'a> Report<'a> {
             say(format!(
                 "note: nothing was written. The import would write {writes} of {rows} rows"
             ));
-            return Ok(());
+            return self.require_complete();
         }
 
         let changed = if self.args.existing == Existing::Update {
@@ -343,7 +347,25 @@ impl<'a> Report<'a> {
                 ("kept", counts.kept.to_string()),
                 ("skipped", self.skipped.to_string()),
             ])
-        })
+        })?;
+        self.require_complete()
+    }
+
+    /// Fails if a row that is skipped because of an erasure has changes to other fields.
+    pub(super) fn require_complete(&self) -> Result<(), Failure> {
+        if self.dropped_rows == 0 {
+            return Ok(());
+        }
+
+        let count = self.dropped_rows;
+        let plural = if count == 1 { "" } else { "s" };
+        let what = format!(
+            "the import leaves out the changes in {count} row{plural}, because fields of the \
+             record{plural} have been erased"
+        );
+        let next = "find the rows with the verdict keep in a --dry-run, clear their cells of the \
+                    erased fields, and import them with --existing update";
+        Err(Failure::refused(ErrorName::Incomplete, what, next))
     }
 }
 
