@@ -90,6 +90,12 @@ fn private_columns_are_imported_once_and_never_reach_a_member() {
     let replacing = "prices.csv --prefix prices/ --existing replace";
     assert_eq!(ledger.import(replacing), [0, 1, 99, 0]);
 
+    // Naming a reader again would not help bob.
+    let line = "list prices/100 -o csv --fields --as bob";
+    let said = err(&ledger.place.run(&Ledger::words(line)));
+    assert!(said.contains("--partial"), "{said}");
+    assert!(!said.contains("Name a reader"), "{said}");
+
     // Bob edits a public field in his export, which must not cost the fields that he cannot see.
     let export = ledger.done("list prices/100 -o csv --fields --as bob --partial");
     assert!(export.contains("price (not_party)"), "{export}");

@@ -370,7 +370,12 @@ impl EntryReader<'_> {
     }
 
     pub(crate) fn remarks_on(&self, entry: &Entry) -> Remarks {
-        Remarks::of(entry, self.name.is_some())
+        Remarks::of(entry, self.is_named())
+    }
+
+    /// Returns whether the user has named a key to read with, and that key has been loaded.
+    pub(crate) fn is_named(&self) -> bool {
+        self.name.is_some()
     }
 
     /// Returns the remarks on the records of the current page of `pages`.

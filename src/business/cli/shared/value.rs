@@ -296,8 +296,8 @@ fn require_whole(
     remarks.report(&entry.key)?;
 
     for field in &entry.hidden_fields {
-        let gap = Gap::of_field(field.reason);
-        if !matches!(gap, Gap::Private | Gap::Withheld) {
+        let gap = Gap::of_field(field.reason, reader.is_named());
+        if !matches!(gap, Gap::NotParty | Gap::Private | Gap::Withheld) {
             let key = terminal::bytes(&entry.key);
             let name = terminal::line(&field.name);
             partial.require(format!("the field {name} of {key} is {}", gap.words()), "")?;

@@ -272,7 +272,7 @@ async fn walk(
         visit(&pages.page().query, &answer, &reader.remarks(&pages))?;
         for entry in pages.page_entries() {
             if !(hides_fields && is_for_fields(&entry.key)) {
-                gaps.add_entry(&pages.page().query, entry);
+                gaps.add_entry(&pages.page().query, entry, reader.is_named());
             }
         }
         items += count(&answer);
@@ -338,7 +338,7 @@ async fn sorted(
     loop {
         // An entry that cannot be read has no known name, so it may belong anywhere in the order.
         for entry in pages.page_entries() {
-            gaps.add_entry(&page.query, entry);
+            gaps.add_entry(&page.query, entry, reader.is_named());
         }
         if !advance(reader, &mut pages, LIMIT_MAX, skipped).await? {
             break;

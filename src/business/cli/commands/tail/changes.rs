@@ -53,7 +53,7 @@ pub(crate) async fn print(
             continue;
         };
 
-        if let Some(gap) = gap_of(&change, args.reveal) {
+        if let Some(gap) = gap_of(&change, args) {
             gaps.add(&change.change.key, gap);
         }
 
@@ -76,7 +76,7 @@ pub(crate) async fn print(
 }
 
 /// Returns why `opened` lacks its value or one of its fields.
-fn gap_of(opened: &OpenedChange, reveals: bool) -> Option<Gap> {
+fn gap_of(opened: &OpenedChange, args: &TailArgs) -> Option<Gap> {
     let change = &opened.change;
     if opened.breach.is_some() {
         return Some(Gap::Breach);
@@ -87,10 +87,17 @@ fn gap_of(opened: &OpenedChange, reveals: bool) -> Option<Gap> {
 
     let value = change.value.as_deref()?;
     if StoredForm::of(&change.key, value) == StoredForm::Digest {
-        return Some(if reveals { Gap::Erased } else { Gap::Withheld });
+        return Some(if args.reveal {
+            Gap::Erased
+        } else {
+            Gap::Withheld
+        });
     }
+    let has_reader = args.reader.name().is_some();
     let fields = opened.hidden_fields.iter();
-    fields.map(|field| Gap::of_field(field.reason)).max()
+    fields
+        .map(|field| Gap::of_field(field.reason, has_reader))
+        .max()
 }
 
 fn line(opened: &OpenedChange, json: &Value) -> String {

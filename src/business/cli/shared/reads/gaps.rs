@@ -16,6 +16,7 @@ use crate::shared::text::joined;
 pub(crate) enum Gap {
     Closed,
     Erased,
+    NotParty,
     Private,
     Withheld,
     Unavailable,
@@ -25,13 +26,16 @@ pub(crate) enum Gap {
 }
 
 impl Gap {
-    /// Returns why `entry` lacks its value or one of its fields.
-    pub(crate) fn of(entry: &Entry) -> Option<Self> {
+    /// Returns why `entry` lacks its value or one of its fields. `has_reader` says whether the user
+    /// has named a key to read with.
+    pub(crate) fn of(entry: &Entry, has_reader: bool) -> Option<Self> {
         match &entry.content {
             Content::Absent => None,
             Content::Value(_) => {
                 let fields = entry.hidden_fields.iter();
-                fields.map(|field| Self::of_field(field.reason)).max()
+                fields
+                    .map(|field| Self::of_field(field.reason, has_reader))
+                    .max()
             }
             Content::Forgotten => Some(Self::Erased),
             Content::Closed => Some(Self::Closed),
@@ -43,8 +47,10 @@ impl Gap {
         }
     }
 
-    pub(crate) fn of_field(reason: Hidden) -> Self {
+    pub(crate) fn of_field(reason: Hidden, has_reader: bool) -> Self {
         match reason {
+            // Without a reader, nothing shows whether the user's company is a party.
+            Hidden::NotParty if has_reader => Self::NotParty,
             Hidden::NotParty | Hidden::NoKey => Self::Private,
             Hidden::Forgotten => Self::Erased,
             Hidden::Withheld => Self::Withheld,
@@ -57,6 +63,7 @@ impl Gap {
         match self {
             Self::Closed => "closed",
             Self::Erased => "erased",
+            Self::NotParty => "private to other companies",
             Self::Private => "private",
             Self::Withheld => "erasable and not fetched",
             Self::Unavailable => "not available",
@@ -72,7 +79,11 @@ impl Gap {
             Self::Private => "Name a reader with --as MEMBER or --key NAME. ",
             Self::Withheld => "Fetch erasable values with --reveal. ",
             Self::Truncated => "Get long values with -o json. ",
-            Self::Erased | Self::Unavailable | Self::NotRetained | Self::Breach => "",
+            Self::Erased
+            | Self::NotParty
+            | Self::Unavailable
+            | Self::NotRetained
+            | Self::Breach => "",
         }
     }
 }
@@ -91,8 +102,8 @@ impl Gaps {
     }
 
     /// Adds what `entry` lacks, which is in the answer to `query`.
-    pub(crate) fn add_entry(&mut self, query: &Query, entry: &Entry) {
-        match Gap::of(entry) {
+    pub(crate) fn add_entry(&mut self, query: &Query, entry: &Entry, has_reader: bool) {
+        match Gap::of(entry, has_reader) {
             // A history promises only the retained versions.
             Some(Gap::NotRetained) if is_history(query) => {}
             Some(gap) => self.add(&entry.key, gap),
