@@ -40,7 +40,8 @@ pub(crate) struct Listing {
     fields: Map<String, Value>,
     /// Whether a CSV file has columns for the remarks on private fields.
     has_remark_columns: bool,
-    /// The rulebook against which a CSV file's confidential and forgettable records are checked.
+    /// The rulebook against which a CSV file's confidential and forgettable records are checked,
+    /// and which can limit the writers in a table of spaces.
     rulebook: Option<Arc<Rulebook>>,
     pub(crate) gaps: Gaps,
 }
@@ -107,6 +108,10 @@ impl Listing {
         }
     }
 
+    pub(crate) fn set_rulebook(&mut self, rulebook: Option<Arc<Rulebook>>) {
+        self.rulebook = rulebook;
+    }
+
     /// Gives each of `fields` a column, if the listing is CSV.
     pub(crate) fn spread(&mut self, fields: Fields) {
         if let Form::Csv(sheet) = &mut self.form {
@@ -158,6 +163,9 @@ impl Listing {
                     Some((headings, mut rows)) => {
                         remark_rows(&mut rows, answer, remarks);
                         columns.format(headings, &rows)
+                    }
+                    None if matches!(query, Query::Spaces(_)) && self.rulebook.is_some() => {
+                        page_tables::spaces(&answer.spaces, self.rulebook.as_deref())
                     }
                     None => page_tables::page(query, answer),
                 };

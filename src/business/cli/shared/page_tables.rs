@@ -5,10 +5,12 @@ use consortium_blocks::time;
 use consortium_cli::shell::output::{short, table};
 use consortium_cli::shell::terminal::{self, bytes as text};
 use consortium_client::entries::StoredForm;
-use consortium_records::{Answer, Difference, Entry, Keep, Query, Space, Version};
+use consortium_records::{Answer, Difference, Entry, Keep, Query, Space, Version, Who};
+use consortium_rulebook::Rulebook;
 
 use crate::shared::closing::listing::closings_table;
 use crate::shared::rule_text;
+use crate::shared::rules::warnings::writer_fields;
 use crate::shared::text::{counted, joined};
 
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
@@ -104,7 +106,7 @@ pub(crate) fn page(query: &Query, answer: &Answer) -> String {
 
     match rows(query, answer) {
         Some((heads, rows)) => table(heads, &rows),
-        None => spaces(&answer.spaces),
+        None => spaces(&answer.spaces, None),
     }
 }
 
@@ -202,13 +204,20 @@ fn value(entry: Option<&Entry>) -> String {
     }
 }
 
-pub(crate) fn spaces(spaces: &[Space]) -> String {
+pub(crate) fn spaces(spaces: &[Space], rulebook: Option<&Rulebook>) -> String {
     let row = |space: &Space| {
         let rules = &space.rules;
+        let fields = writer_fields(rulebook, &space.prefix);
+        let writers = if rules.writers.contains(&Who::Everybody) && !fields.is_empty() {
+            format!("limited by the fields {}", fields.join(","))
+        } else {
+            joined(rules.actual_writers(), ",")
+        };
+
         vec![
             text(&space.prefix),
             text(space.owner.to_string().as_bytes()),
-            text(joined(rules.actual_writers(), ",").as_bytes()),
+            text(writers.as_bytes()),
             rules.mode.name().into(),
             keep(rules.keep),
             if rules.is_forgettable { "yes" } else { "no" }.into(),

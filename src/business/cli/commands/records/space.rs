@@ -604,7 +604,7 @@ async fn submit(
 
 fn print(common: &Common, spaces: &[Space]) -> Result<(), Failure> {
     let document = spaces.first().map(private_fields::space_json);
-    Output::new(common).document(&document, |_| page_tables::spaces(spaces))
+    Output::new(common).document(&document, |_| page_tables::spaces(spaces, None))
 }
 
 /// Executes an operation for [`submit`], and returns the spaces that then overlap `prefix`.

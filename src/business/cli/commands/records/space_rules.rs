@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::kv::KEY_BYTES_MAX;
@@ -15,6 +16,7 @@ use consortium_cli::shell::terminal;
 use consortium_client::Page;
 use consortium_datadir::shell_quoting::word;
 use consortium_records::{Closing, ClosingRequest, Query, Range, RuleVersion, Space, first_key};
+use consortium_rulebook::Rulebook;
 use consortium_rules::RuleSet;
 
 use crate::commands::records::{Reading, read};
@@ -52,7 +54,12 @@ pub(crate) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     let requests = requests(&source, range.clone()).await?;
     let closings = closings(&source, range).await?;
 
-    let mut listing = start(common, &source, &page, how).await?;
+    let mut rulebook = None;
+    if spaces.iter().any(|space| access(space).admits_everybody()) {
+        rulebook = rulebook_of(&source).await;
+    }
+
+    let mut listing = start(common, &source, &page, how, rulebook).await?;
     listing.add_field("rules", sets.iter().map(RuleVersion::to_json).collect());
     let output = Output::new(common);
     if !closings.is_empty() {
@@ -150,7 +157,7 @@ pub(crate) async fn print_past(
         ));
     }
 
-    start(common, &source, &page, how)
+    start(common, &source, &page, how, None)
         .await?
         .finish(source.chance().await)?;
     if page.answer.are_rules_dropped {
@@ -170,13 +177,21 @@ async fn start(
     source: &ReadSource,
     page: &Page,
     how: &Reading,
+    rulebook: Option<Arc<Rulebook>>,
 ) -> Result<Listing, Failure> {
     source
         .write_proof(how.proof.as_deref(), &page.proof, how.neighbours)
         .await?;
     let mut listing = Listing::new(Output::new(common), how.locale(), page, source);
+    listing.set_rulebook(rulebook);
     listing.add(&page.query, &page.answer, &PageRemarks::new())?;
     Ok(listing)
+}
+
+/// Returns the rulebook in effect, unless it cannot be read, for example with a limited token.
+async fn rulebook_of(source: &ReadSource) -> Option<Arc<Rulebook>> {
+    let entries = source.entries();
+    Box::pin(entries.rulebook()).await.ok().flatten()
 }
 
 pub(crate) fn access(space: &Space) -> Access<'_> {
@@ -208,6 +223,7 @@ pub(crate) async fn warn(
     }
 
     let mut overlapping: BTreeMap<Bytes, Vec<Space>> = BTreeMap::new();
+    let mut rulebook = None;
     for read in rules.reads(own.prefix) {
         let prefix = Bytes::copy_from_slice(&read.prefix[..read.prefix.len().min(KEY_BYTES_MAX)]);
         let space = if prefix.starts_with(own.prefix) {
@@ -222,7 +238,10 @@ pub(crate) async fn warn(
                 .find(|space| prefix.starts_with(&space.prefix))
                 .map(access)
         };
-        if let Some(warning) = warnings::of_read(rules, &read, space) {
+        if rulebook.is_none() && space.is_some_and(|space| space.admits_everybody()) {
+            rulebook = rulebook_of(source).await;
+        }
+        if let Some(warning) = warnings::of_read(rules, &read, space, rulebook.as_deref()) {
             say(warning);
         }
     }

@@ -10,6 +10,7 @@ use consortium_cli::shell::terminal;
 use consortium_confidential::PRIVATE;
 use consortium_records::unstable::is_total_key;
 use consortium_records::{self as records, Who};
+use consortium_rulebook::Rulebook;
 use consortium_rules::warnings::{self, Protection};
 use consortium_rules::{Read, RuleSet};
 
@@ -23,6 +24,11 @@ pub(crate) struct Access<'a> {
 impl Access<'_> {
     pub(crate) fn hides_values(&self) -> bool {
         self.rules.is_forgettable || self.prefix.starts_with(PRIVATE.as_bytes())
+    }
+
+    /// Returns whether everybody may write, unless a rule forbids it.
+    pub(crate) fn admits_everybody(&self) -> bool {
+        self.rules.writers.contains(&Who::Everybody)
     }
 }
 
@@ -41,7 +47,7 @@ pub(crate) fn offline(rules: &RuleSet, is_hidden: bool) {
         .iter()
         .filter(|read| read.prefix.is_empty())
     {
-        of_read(rules, read, None).into_iter().for_each(say);
+        of_read(rules, read, None, None).into_iter().for_each(say);
     }
 }
 
@@ -66,8 +72,13 @@ pub(crate) fn of_hidden_values(rules: &RuleSet) {
 }
 
 /// Returns the warning about a `read` of one of `rules`. `space` is the space that contains all the
-/// keys that it can reach, if there is one.
-pub(crate) fn of_read(rules: &RuleSet, read: &Read, space: Option<Access<'_>>) -> Option<String> {
+/// keys that it can reach, if there is one. The `rulebook` may limit the writers of that space.
+pub(crate) fn of_read(
+    rules: &RuleSet,
+    read: &Read,
+    space: Option<Access<'_>>,
+    rulebook: Option<&Rulebook>,
+) -> Option<String> {
     // The generated rules for private fields look up keys that only their writer can create, and
     // nobody can write a total.
     if is_part_lookup(rules, read) || is_total_key(&read.prefix) {
@@ -76,13 +87,21 @@ pub(crate) fn of_read(rules: &RuleSet, read: &Read, space: Option<Access<'_>>) -
 
     let rule = &rules.rules()[read.rule];
     let protection = space.map(|space| Protection {
-        is_open: space.rules.writers.contains(&Who::Everybody),
+        is_open: space.admits_everybody() && writer_fields(rulebook, space.prefix).is_empty(),
         hides_values: space.hides_values(),
     });
 
     let prefix = terminal::bytes(&read.prefix);
     let warning = warnings::read(rule, read, &prefix, protection)?;
     Some(format!("warning: {warning}"))
+}
+
+/// Returns the fields to whose companies the `rulebook` limits the writers of the space at `prefix`.
+pub(crate) fn writer_fields<'a>(rulebook: Option<&'a Rulebook>, prefix: &[u8]) -> &'a [String] {
+    match rulebook.and_then(|rulebook| rulebook.space_of(prefix)) {
+        Some(space) => &space.writer_fields,
+        None => &[],
+    }
 }
 
 #[cfg(test)]
@@ -110,10 +129,24 @@ mod tests {
             set.add("a", source).expect("a valid rule");
             let prefix = b"o/";
             let space = space.map(|rules| Access { prefix, rules });
-            let warning = of_read(&set, &set.reads(b"i/")[0], space);
+            let warning = of_read(&set, &set.reads(b"i/")[0], space, None);
             assert_eq!(warning.is_some(), expected.is_some(), "{source}");
             let warning = warning.unwrap_or_default();
             assert!(warning.contains(expected.unwrap_or_default()), "{warning}");
         }
+
+        // The ledger lists everybody as a writer, but a generated rule admits only the seller.
+        let text = "edition = 2\nmembers = ['bob']\n[spaces.orders]\nowner = 'bob'\n\
+                    writers = ['seller']\nfields = { seller = 'member' }";
+        let rulebook = Rulebook::parse(text).expect("a valid rulebook");
+        let mut set = RuleSet::default();
+        set.add("a", "get('orders/' + key) == 1")
+            .expect("a valid rule");
+        let space = Access {
+            prefix: b"orders/",
+            rules: &open,
+        };
+        let warning = of_read(&set, &set.reads(b"i/")[0], Some(space), Some(&rulebook));
+        assert_eq!(warning, None);
     }
 }
