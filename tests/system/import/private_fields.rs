@@ -186,6 +186,12 @@ fn an_update_changes_only_the_columns_of_its_file() {
     let found = record("invoices/1");
     assert_eq!(found["total"], 5);
     assert!(found["contact"].is_null(), "{found}");
+
+    // Only a stated null replaces the erased field, so that writing back a read hides no erasure.
+    ledger.fails("get invoices/1", 1, "incomplete: contact*null");
+    let cleared = r#"{"seller":"alice","buyer":"bob","status":"paid","total":5,"contact":null}"#;
+    ledger.done(&format!("submit put invoices/1 {cleared}"));
+    ledger.done("get invoices/1");
 }
 
 #[test]

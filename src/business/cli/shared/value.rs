@@ -300,7 +300,13 @@ fn require_whole(
         if !matches!(gap, Gap::NotParty | Gap::Private | Gap::Withheld) {
             let key = terminal::bytes(&entry.key);
             let name = terminal::line(&field.name);
-            partial.require(format!("the field {name} of {key} is {}", gap.words()), "")?;
+            let what = format!("the field {name} of {key} is {}", gap.words());
+            let advice = if gap == Gap::Erased {
+                "If the field is optional, a party can put the record with null for it. "
+            } else {
+                ""
+            };
+            partial.require(what, advice)?;
         }
     }
     Ok(())
