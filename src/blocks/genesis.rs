@@ -27,7 +27,7 @@ use super::view_rules::{ViewRules, ViewRulesError};
 /// The format of new ledgers. [`Feature`](crate::Feature) lists what each format adds. All formats
 /// use [`FORMAT_VERSION`] for headers and frames.
 ///
-/// Formats 1 to 6 are frozen, so what a ledger computes under them never changes.
+/// Formats 1 to 7 are frozen, so what a ledger computes under them never changes.
 pub const GENESIS_VERSION: u8 = 7;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to

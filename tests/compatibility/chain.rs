@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use consortium::application::records::Records;
 use consortium::application::{Application, Block, LedgerRules, Outcome, Signer, Signers};
+use consortium::blocks::Sponsors;
 use consortium::blocks::quota::{Resource, Shares, UNNAMED};
 use consortium::crypto::{Digest, Domain, Hasher, PublicKey};
 use serde_json::{Value, json};
@@ -17,6 +18,7 @@ pub(crate) const FORMAT_3: LedgerRules = LedgerRules::new(3, 0);
 pub(crate) const FORMAT_4: LedgerRules = LedgerRules::new(4, 0);
 pub(crate) const FORMAT_5: LedgerRules = LedgerRules::new(5, 0);
 pub(crate) const FORMAT_6: LedgerRules = LedgerRules::new(6, 0);
+pub(crate) const FORMAT_7: LedgerRules = LedgerRules::new(7, 0);
 pub(crate) const MEMBERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
 pub(crate) const SECOND_US: u64 = 1_000_000;
 pub(crate) const DAY_US: u64 = 86_400 * SECOND_US;
@@ -26,6 +28,7 @@ pub(crate) struct Chain {
     pub(crate) records: Records,
     rules: LedgerRules,
     pub(crate) members: Arc<BTreeSet<Arc<str>>>,
+    pub(crate) partners: Arc<Sponsors>,
     pub(crate) shares: Shares,
     pub(crate) time_us: u64,
     fingerprint: Hasher,
@@ -37,6 +40,7 @@ impl Chain {
             records: Records::new(),
             rules,
             members: members(),
+            partners: Arc::default(),
             shares: Shares::default(),
             time_us: 1_800_000_000 * SECOND_US,
             fingerprint: Hasher::new(Domain::State),
@@ -51,6 +55,7 @@ impl Chain {
         let operations = Vec::from_iter(operations);
         let members = Arc::clone(&self.members);
         let signers = Signers::new(vec![signer(who); operations.len()], members);
+        let signers = signers.with_partners(Arc::clone(&self.partners));
         let signers = signers.with_shares(Arc::new(self.shares.clone()));
         let signers = signers.under(self.rules).with_names(|key| {
             let name = key.as_bytes().split(|byte| *byte == 0).next();

@@ -2,7 +2,8 @@
 //!
 //! From format 3, a script wrote each stored ledger with the release of its format. It knew the
 //! result of each operation and the output of each command in advance, and listed them in that file
-//! once the ledger had confirmed them. The scripts are in commit 9f3af681.
+//! once the ledger had confirmed them. To find the scripts of a format, run
+//! `git log -- tests/compatibility/format_N/script`.
 
 use std::fs;
 
@@ -109,6 +110,28 @@ pub(crate) fn upgrade(place: &Place, expected: &Value) {
     assert_eq!(read_all(place, expected), before);
 }
 
+/// Adopts the rulebook `text` again with a further comment, which must change no rule or
+/// declaration. `version` is that of the declarations in effect.
+pub(crate) fn compiles_to_the_stored_terms(place: &Place, text: &str, version: u64) {
+    let text = format!("{text}# again\n");
+    fs::write(place.path("again.toml"), text).expect("the file is written");
+    let plan = ask(place, "rulebook plan again.toml");
+    assert_eq!(plan["changes_spaces"], false, "{plan}");
+
+    for member in founders(place) {
+        run(place, &format!("rulebook propose again.toml --as {member}"));
+    }
+    let history = ask(place, "history _tables/rulebook,terms");
+    let declarations = |version: u64| {
+        let mut entries = history["entries"].as_array().expect("a list").iter();
+        let entry = entries.find(|entry| entry["version"] == version);
+        entry.expect("a version")["value"]
+            .as_str()
+            .expect("a value")
+    };
+    assert_eq!(declarations(version + 1), declarations(version));
+}
+
 /// Runs a write that the client must refuse, because it cannot protect it on this ledger.
 pub(crate) fn needs_upgrade(place: &Place, line: &str) {
     let output = place.run(&words(&format!("{line} --dir ledger")));
@@ -140,6 +163,11 @@ pub(crate) fn run(place: &Place, line: &str) -> String {
     place.done(&words(&format!("{line} --dir ledger")))
 }
 
+/// Like [`run`], for the output in JSON.
+pub(crate) fn ask(place: &Place, line: &str) -> Value {
+    place.json(&words(&format!("{line} --dir ledger")))
+}
+
 /// Runs a command on the ledger that must fail with `reason`.
 pub(crate) fn fails(place: &Place, line: &str, reason: &str) {
     let output = place.run(&words(&format!("{line} --dir ledger")));
@@ -168,7 +196,11 @@ pub(crate) fn row_keys(place: &Place) -> Vec<Vec<u8>> {
     place.done(&words(&format!("{restore} --allow-missing-values")));
     let state = fs::read(place.path("successor/genesis.state")).expect("a state file");
     let mut rest = &state[..];
-    if let Some(ids) = state.strip_prefix(b"consortium ids 1\n") {
+    if let Some(partners) = rest.strip_prefix(b"consortium partners 1\n") {
+        rest = partners;
+        take_part(&mut rest).expect("the partners");
+    }
+    if let Some(ids) = rest.strip_prefix(b"consortium ids 1\n") {
         let (chunks, after) = ids.split_first_chunk().expect("a count");
         rest = after;
         for _ in 0..u32::from_le_bytes(*chunks) {

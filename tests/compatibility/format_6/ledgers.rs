@@ -7,18 +7,14 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::fixture::{founders, unpack, verify};
+use crate::fixture::{unpack, verify};
 use crate::recorded::{
-    fails, kind, replays_identically, resume, row_keys, run, stop, upgrade, words,
+    ask, compiles_to_the_stored_terms, fails, kind, replays_identically, resume, row_keys, run,
+    stop, upgrade, words,
 };
-use crate::support::Place;
 
 const FOUNDED: &str = "format-6.tar.xz";
 const UPGRADED: &str = "format-6-upgraded.tar.xz";
-
-fn ask(place: &Place, line: &str) -> Value {
-    place.json(&words(&format!("{line} --dir ledger")))
-}
 
 #[test]
 fn a_ledger_of_format_6_has_every_new_operation_and_code_and_replays_identically() {
@@ -114,31 +110,10 @@ fn a_ledger_of_format_6_resumes_with_its_rulebook_totals_and_erasures() {
     first["number"] = json!("B");
     assert_eq!(order("B"), first);
 
-    compiles_to_the_stored_terms(&place);
+    compiles_to_the_stored_terms(&place, include_str!("rulebook.toml"), 3);
     upgrade(&place, &expected);
     run(&place, "submit --as alice set transfers/2 amount:=2");
     stop(&place, dev);
-}
-
-/// Adopts the rulebook again with a further comment, which must change no rule or declaration.
-fn compiles_to_the_stored_terms(place: &Place) {
-    let text = format!("{}# again\n", include_str!("rulebook.toml"));
-    fs::write(place.path("again.toml"), text).expect("the file is written");
-    let plan = ask(place, "rulebook plan again.toml");
-    assert_eq!(plan["changes_spaces"], false, "{plan}");
-
-    for member in founders(place) {
-        run(place, &format!("rulebook propose again.toml --as {member}"));
-    }
-    let history = ask(place, "history _tables/rulebook,terms");
-    let declarations = |version: u64| {
-        let mut entries = history["entries"].as_array().expect("a list").iter();
-        let entry = entries.find(|entry| entry["version"] == version);
-        entry.expect("a version")["value"]
-            .as_str()
-            .expect("a value")
-    };
-    assert_eq!(declarations(4), declarations(3));
 }
 
 #[test]
