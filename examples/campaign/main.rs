@@ -23,6 +23,7 @@
 //! cargo run --release --example campaign -- large --members 100
 //! cargo run --release --example campaign -- links --most 100
 //! cargo run --release --example campaign -- clients                    # Node.js, cryptography
+//! cargo run --release --example campaign -- features                   # Node.js, PostgreSQL
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- ages --members 1
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
@@ -135,6 +136,8 @@ enum Campaign {
     Life(python::Arguments),
     /// Measure the real clients, also with distant members and beside a flood
     Clients(python::Arguments),
+    /// Time each main feature through each interface at two sizes, and print a Markdown table
+    Features(python::Arguments),
     #[command(hide = true)]
     Relay(relay::Arguments),
     /// Check that requests from SQL execute once through faults
@@ -185,6 +188,7 @@ fn main() -> ExitCode {
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Life(arguments) => return python::run("life", &plan, &arguments),
         Campaign::Clients(arguments) => return python::run("clients", &plan, &arguments),
+        Campaign::Features(arguments) => return python::run("features", &plan, &arguments),
         Campaign::Relay(arguments) => return relay::run(&arguments),
         Campaign::Outbox(arguments) => return python::run("outbox", &plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
