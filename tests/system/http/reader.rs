@@ -82,7 +82,7 @@ impl EventSource {
 fn a_browser_reads_every_event_once_through_restarts_of_its_member() {
     let place = Place::new();
     let _dev = Dev::with_members(&place, 4, &[]);
-    let put = |key: &str| place.done(&format!("submit --dir ledger put {key} value"));
+    let put = |key: &str| place.done(&["submit", "--dir", "ledger", "put", key, "value"]);
     let address = place.urls().swap_remove(0);
     let mut source = EventSource::new(format!("{address}/v1/events?from=0"));
     let runtime = runtime();
