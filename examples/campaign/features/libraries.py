@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from life.expect import require
+from life.expect import DEADLINE_SECONDS, require
 
 from consortium import AsyncClient, Genesis, Key
 
@@ -22,8 +22,8 @@ class Python(Interface):
         os.environ["CONSORTIUM_HOME"] = str(ledger.home)
         genesis = Genesis.load(ledger.dir / "ledger/genesis.json")
         self.runner = asyncio.Runner()
-        self.seller = AsyncClient(ledger.urls, genesis, Key.named(SELLER))
-        self.buyer = AsyncClient(ledger.urls, genesis, Key.named(BUYER))
+        self.seller = AsyncClient(ledger.urls, genesis, Key.named(SELLER), timeout=DEADLINE_SECONDS)
+        self.buyer = AsyncClient(ledger.urls, genesis, Key.named(BUYER), timeout=DEADLINE_SECONDS)
         self.entries = self.seller.entries()
 
     def close(self) -> None:
