@@ -7,11 +7,11 @@ use consortium_business_procedures::rejection::{self, Denial, Rejection};
 use consortium_cli::shared::outcome;
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{NextStep, for_partner, next, on_ledger, prefix_word};
+use consortium_cli::shell::terminal;
 use consortium_client::Client;
 use consortium_crypto::PublicKey;
 use consortium_records::{Code, Operation, Space, Update};
 
-use crate::shared::agreements::show::quoted;
 use crate::shared::entry_advice::{REWRITE_ERASED, UNEXPECTED};
 use crate::shared::explain::{Explain, Explained};
 use crate::shared::field_sets::advice_on_text;
@@ -40,7 +40,8 @@ pub(crate) async fn judge(
 /// Adds the key at which a transaction was rejected to `failure`, if that key is known.
 pub(crate) fn at_key(mut failure: Failure, key: Option<Bytes>) -> Failure {
     if let Some(key) = key {
-        failure.what += &format!(", at the key {}", quoted(&key));
+        let shown = str::from_utf8(&key).map_or_else(|_| terminal::bytes(&key), terminal::quoted);
+        failure.what += &format!(", at the key {shown}");
     }
     failure
 }

@@ -285,7 +285,7 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
         let (new, file) = match self.given_key() {
             Some(new) => (new, None),
             None => {
-                // A revoked key that has got its name again keeps its file, and so does the new one.
+                // If a revoked key has got its name again, both keys keep their files.
                 let new = self.create_key(&old)?;
                 let is_revoked = self.local(&old).is_some_and(LocalKey::is_revoked);
                 let place = self.local(if is_revoked { &new } else { &old });

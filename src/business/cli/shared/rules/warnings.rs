@@ -96,7 +96,7 @@ pub(crate) fn of_read(
     Some(format!("warning: {warning}"))
 }
 
-/// Returns the fields to whose companies the `rulebook` limits the writers of the space at `prefix`.
+/// Returns the fields to whose companies `rulebook` limits the writers of the space at `prefix`.
 pub(crate) fn writer_fields<'a>(rulebook: Option<&'a Rulebook>, prefix: &[u8]) -> &'a [String] {
     match rulebook.and_then(|rulebook| rulebook.space_of(prefix)) {
         Some(space) => &space.writer_fields,
