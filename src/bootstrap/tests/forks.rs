@@ -123,7 +123,7 @@ fn a_pin_tells_which_of_two_is_true() {
 fn steps_that_do_not_hold_are_refused_and_their_sender_named() {
     let ledger = Ledger::with_snapshot(4, 10, 512);
     let mut caught = [false; 5];
-    for (way, seed) in (0..5).flat_map(|way| (0..6).map(move |seed| (way, seed))) {
+    for (way, seed) in (0..5).flat_map(|way| (0..20).map(move |seed| (way, seed))) {
         let mut world = World::new(seed, &ledger, 4);
         world.twist(0, move |saying| {
             let mut answers = saying.answers.clone();
