@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from life.expect import DEADLINE_SECONDS, require
+from life.expect import DEADLINE_SECONDS, eventually, require
 from life.machines import Arguments, Machine, Outcome, Service, Site
 
 from .business import COMPANIES, Business
@@ -39,7 +39,7 @@ class Ledger(Machine):
 
         rulebook = Path(__file__).with_name("rulebook.toml")
         for company in COMPANIES:
-            self.as_company(company, "rulebook", "propose", rulebook)
+            eventually(self.as_company, company, "rulebook", "propose", rulebook)
         for company, key in (("alice", SELLER), ("bob", BUYER)):
             self.as_company(company, "client", "add", key)
             self.as_company(company, "client", "readers", "--add", key)
