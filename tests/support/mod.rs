@@ -323,7 +323,7 @@ impl Place {
         self.until("a member that serves", || {
             let ended = member.0.try_wait().expect("a process");
             assert_eq!(ended, None, "the member in {dir} ended");
-            let status = self.run(&format!("status --dir {dir} -o json"));
+            let status = self.run(&["status", "--dir", dir, "-o", "json"]);
             let status: Value = serde_json::from_slice(&status.stdout).ok()?;
             (status["members"][0]["reachable"] == true).then_some(())
         });
