@@ -217,8 +217,12 @@ impl Document {
         }
 
         Ok(Self {
+            name: name.to_owned(),
+            size,
             sha256: finish(hasher),
-            ..Self::outline(name, size)
+            id: None,
+            secret: None,
+            at: None,
         })
     }
 

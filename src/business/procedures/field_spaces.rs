@@ -6,13 +6,31 @@
 
 use std::collections::BTreeSet;
 
-use consortium_client::confidential::PRIVATE;
+use consortium_client::confidential::{ConfidentialError, PRIVATE};
 use consortium_crypto::SecretKey;
 use consortium_records::{FieldSpace, Who};
 
 use crate::home::{self, Home};
 use crate::ledger::{Ledger, RequestError, Scan};
-use crate::repair::Error;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Confidential(#[from] ConfidentialError),
+}
+
+impl Error {
+    /// Returns whether this may be the work of a partner that has spoilt one of its field spaces.
+    /// All other spaces have been served then.
+    pub(crate) fn is_about_one_space(&self) -> bool {
+        let Self::Confidential(error) = self else {
+            return false;
+        };
+        error.is_about_content() || matches!(error, ConfidentialError::Invalid { .. })
+    }
+}
 
 /// Returns the companies that share a field space with `company`, including itself if it has any.
 pub(crate) async fn companies_with(

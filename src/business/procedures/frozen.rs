@@ -34,35 +34,10 @@ pub struct Rewrite {
     is_signed_by_all: bool,
     /// The other keys that have been fetched.
     known: BTreeMap<Bytes, Option<Bytes>>,
-    unanswered: Unanswered,
-}
-
-/// What the rules have asked for without getting an answer.
-#[derive(Default)]
-pub(crate) struct Unanswered {
-    /// A key that has not been fetched.
-    pub(crate) key: Option<Bytes>,
-    /// Whether that is a total, which may not exist yet, or the time of a write.
-    pub(crate) is_undecided: bool,
-}
-
-impl Unanswered {
-    /// Returns what rules see at `key` if it is among the `known` keys, and otherwise notes it.
-    pub(crate) fn look_up<'a>(
-        &mut self,
-        known: &'a BTreeMap<Bytes, Option<Bytes>>,
-        key: &[u8],
-    ) -> Result<Stored<'a>, Stopped> {
-        if is_total_key(key) {
-            self.is_undecided = true;
-            return Err(Stopped);
-        }
-        let Some(value) = known.get(key) else {
-            self.key = Some(Bytes::copy_from_slice(key));
-            return Err(Stopped);
-        };
-        Ok(stored(key, value.as_deref()))
-    }
+    /// A key that a rule has asked for, but that has not been fetched.
+    missing: Option<Bytes>,
+    /// Whether a rule has asked for a total, which may not exist yet, or for the time of a write.
+    is_undecided: bool,
 }
 
 impl Rewrite {
@@ -147,11 +122,19 @@ impl Context for Rewrite {
         if key == self.key {
             return Ok(self.old_value());
         }
-        self.unanswered.look_up(&self.known, key)
+        if is_total_key(key) {
+            self.is_undecided = true;
+            return Err(Stopped);
+        }
+        let Some(value) = self.known.get(key) else {
+            self.missing = Some(Bytes::copy_from_slice(key));
+            return Err(Stopped);
+        };
+        Ok(stored(key, value.as_deref()))
     }
 
     fn written(&mut self, _: &[u8]) -> Result<Option<i64>, Stopped> {
-        self.unanswered.is_undecided = true;
+        self.is_undecided = true;
         Err(Stopped)
     }
 
@@ -277,11 +260,11 @@ impl Report {
 
         for _ in 0..=ENTRY_LOOKUPS_MAX {
             let obstacle = write.obstacle(rules);
-            let unanswered = std::mem::take(&mut write.unanswered);
-            if unanswered.is_undecided {
+            let missing = write.missing.take();
+            if std::mem::take(&mut write.is_undecided) {
                 return Err(Gap::Undecided);
             }
-            let Some(missing) = unanswered.key else {
+            let Some(missing) = missing else {
                 self.tried += 1;
                 self.frozen += usize::from(obstacle.is_some());
                 return Ok(obstacle);

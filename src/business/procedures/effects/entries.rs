@@ -140,7 +140,8 @@ async fn count_values(scan: &Scan<'_>, key: Bytes, effect: &mut Effect) -> Resul
     };
 
     scan.each_page(history, |page| {
-        for version in page.answer.versions() {
+        let entries = page.answer.entries.iter();
+        for version in entries.filter_map(|entry| entry.version.as_ref()) {
             if version.value.is_some() && !version.is_forgotten {
                 effect.entries.add(Writer::of(version));
                 effect.erased.add(Writer::of(version));

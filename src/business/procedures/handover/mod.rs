@@ -295,13 +295,8 @@ async fn share(
     }
     let successor = [Who::Client(member.name.clone(), name)];
     match field_spaces::share(ledger, home, identity, &member.name, &successor).await {
-        // A partner may have spoilt one of its field spaces. All others have been served then.
-        Err(repair::Error::Confidential(error))
-            if error.is_about_content() || matches!(error, ConfidentialError::Invalid { .. }) =>
-        {
-            Ok(())
-        }
-        shared => Ok(shared?),
+        Err(error) if !error.is_about_one_space() => Err(Error::Spaces(error.into())),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

@@ -172,7 +172,7 @@ pub enum Error {
     #[error(transparent)]
     Confidential(#[from] ConfidentialError),
     #[error(transparent)]
-    Rejected(#[from] Box<Rejection>),
+    Rejected(Box<Rejection>),
 }
 
 /// Converts the error of a run that is one step of another procedure.
@@ -182,6 +182,15 @@ impl From<RunError<Self>> for Error {
             RunError::Failed(error) => error,
             RunError::Stalled { at } => Self::Stalled { at },
             RunError::Stopped => unreachable!("the observer of an inner run allows every step"),
+        }
+    }
+}
+
+impl From<field_spaces::Error> for Error {
+    fn from(error: field_spaces::Error) -> Self {
+        match error {
+            field_spaces::Error::Request(error) => error.into(),
+            field_spaces::Error::Confidential(error) => error.into(),
         }
     }
 }
@@ -426,7 +435,7 @@ impl<'a> Repair<'a> {
 /// Fails if the ledger has rejected a change of readers.
 pub(crate) async fn judge(keyring: &Keyring, submitted: &Submitted) -> Result<(), Error> {
     let judged = rejection::judge(keyring.client(), &[], submitted).await;
-    Ok(judged.map_err(Box::new)?)
+    judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))
 }
 
 impl Procedure for Repair<'_> {
@@ -467,7 +476,7 @@ impl Procedure for Repair<'_> {
                 let company = self.space(list).owner.to_string();
                 let identity = &self.secrets[0];
                 let shared = field_spaces::share(self.ledger, self.home, identity, &company, &[]);
-                self.state.shared = Some(shared.await);
+                self.state.shared = Some(shared.await.map_err(Error::from));
             }
         }
         Ok(())

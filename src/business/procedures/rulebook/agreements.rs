@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_api::ProblemCode;
 use consortium_client::{AskError, Page};
+use consortium_records::unstable::is_total_key;
 use consortium_records::{
     Agreement, AgreementState, Mode, Query, Range, SpaceTransition, Who, record_of_part,
 };
@@ -20,7 +21,7 @@ use super::declared_at;
 use super::sentences::{Section, Topic, shown};
 use super::state::Records;
 use crate::agreements::now_us;
-use crate::frozen::{ENTRY_LOOKUPS_MAX, Unanswered, stored};
+use crate::frozen::{ENTRY_LOOKUPS_MAX, stored};
 use crate::ledger::RequestError;
 
 /// The requests for values and terms that one plan makes.
@@ -242,16 +243,17 @@ impl<'a> Trials<'a> {
                 known: &self.known,
                 signers: &signers,
                 page,
-                unanswered: Unanswered::default(),
+                missing: None,
+                is_undecided: false,
             };
             let bytes = key.len() + changes[key].as_ref().map_or(0, Bytes::len);
             let steps = &mut Steps::for_operation(bytes);
             let verdict = rules.check(&mut write, steps, &mut Scratch::default());
 
-            if write.unanswered.is_undecided {
+            if write.is_undecided {
                 return Err(Untried::Undecided);
             }
-            match write.unanswered.key {
+            match write.missing {
                 Some(missing) => _ = self.value(&missing).await?,
                 None => return Ok(verdict.err().map(|rejection| rejection.to_string())),
             }
@@ -315,7 +317,10 @@ struct AgreedWrite<'a> {
     known: &'a BTreeMap<Bytes, Option<Bytes>>,
     signers: &'a [String],
     page: &'a Page,
-    unanswered: Unanswered,
+    /// A key that a rule has asked for, but that has not been fetched.
+    missing: Option<Bytes>,
+    /// Whether a rule has asked for a total, which may not exist yet, or for the time of a write.
+    is_undecided: bool,
 }
 
 impl Context for AgreedWrite<'_> {
@@ -348,11 +353,19 @@ impl Context for AgreedWrite<'_> {
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
-        self.unanswered.look_up(self.known, key)
+        if is_total_key(key) {
+            self.is_undecided = true;
+            return Err(Stopped);
+        }
+        let Some(value) = self.known.get(key) else {
+            self.missing = Some(Bytes::copy_from_slice(key));
+            return Err(Stopped);
+        };
+        Ok(stored(key, value.as_deref()))
     }
 
     fn written(&mut self, _: &[u8]) -> Result<Option<i64>, Stopped> {
-        self.unanswered.is_undecided = true;
+        self.is_undecided = true;
         Err(Stopped)
     }
 
@@ -367,7 +380,7 @@ impl Context for AgreedWrite<'_> {
         let in_space = self.changes.iter();
         for (key, new) in in_space.filter(|(key, _)| key.starts_with(self.prefix)) {
             let Some(old) = self.known.get(key) else {
-                self.unanswered.key = Some(key.clone());
+                self.missing = Some(key.clone());
                 return;
             };
             if !visit(

@@ -362,7 +362,7 @@ async fn grant_space(keyring: &Keyring, prefix: &[u8], readers: &[Who]) -> Resul
     let change = readers.iter().cloned().fold(Change::default(), Change::add);
     let submitted = keyring.change_readers(prefix, &change).await?;
     let judged = rejection::judge(keyring.client(), &[], &submitted).await;
-    Ok(judged.map_err(Box::new)?)
+    judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))
 }
 
 /// Records that the member with `identity` rejects `open`. For the proposer, that withdraws it.
@@ -387,5 +387,5 @@ async fn submit(ledger: &Ledger, identity: &SecretKey, operation: &Operation) ->
     let submitted = submitted.map_err(RequestError::from)?;
 
     let judged = rejection::judge(&client, &operation, &submitted).await;
-    Ok(judged.map_err(Box::new)?)
+    judged.map_err(|rejection| Error::Rejected(Box::new(rejection)))
 }

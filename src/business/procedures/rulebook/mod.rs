@@ -75,7 +75,7 @@ pub enum Error {
     #[error(transparent)]
     Confidential(#[from] ConfidentialError),
     #[error(transparent)]
-    Rejected(#[from] Box<Rejection>),
+    Rejected(Box<Rejection>),
 }
 
 /// Returns the space of `rulebook` that has exactly this prefix.
