@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
 
 use consortium_blocks::Parameters;
 use consortium_committee::{
@@ -113,8 +112,8 @@ fn who_puts_something_in_wakes_the_reader() {
         loop {
             match values.try_recv() {
                 Ok(value) => return value,
-                // So long that only a wakeup ends the test.
-                Err(_) => thread::park_timeout(Duration::from_secs(3_600)),
+                // Only a wakeup ends the test.
+                Err(_) => thread::park(),
             }
         }
     });
