@@ -64,7 +64,7 @@ impl Clients for Ledger {
 }
 
 /// Returns an operation that changes nothing, for work that advances only with new blocks.
-pub(crate) fn empty_operation() -> Bytes {
+pub fn empty_operation() -> Bytes {
     let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
     nothing
         .expect("an empty operation must be within the limits")
