@@ -6,7 +6,7 @@
 //! must go once that field has the quote in no record.
 //!
 //! Invariants:
-//! - A short or common word is no quote, so that its erasure removes no unrelated text. Tested by
+//! - A short or common word is not a quote, so its erasure removes no unrelated text. Tested by
 //!   `only_distinctive_words_and_whole_values_are_quotes`.
 //! - A text gets only quotes that its author may read, so that nobody can test a guess by waiting
 //!   for the text to disappear. Enforced by `quotes_among`.
@@ -35,7 +35,7 @@ const WORD_BYTES_MIN: usize = 8;
 /// The most words and pairs of words of one text, which is enough for the largest saved view.
 const WORDS_MAX: usize = 8192;
 
-/// These stand for the parts of a record that are no fields.
+/// These stand for the parts of a record that are not fields.
 const KEY: &str = "_key";
 const WHOLE_VALUE: &str = "";
 
