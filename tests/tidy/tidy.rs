@@ -212,7 +212,6 @@ const VOUCHERS: &[&str] = &[
     "src/fsm/repair.rs",
     "src/member/host/recovery/replay.rs",
     "src/member/node/intake/verifier.rs",
-    "src/member/node/start/single_member.rs",
 ];
 
 /// Tags of votes, which only the voter signs.

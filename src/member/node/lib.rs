@@ -62,8 +62,6 @@ pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};
 pub use self::start::launch::{Launch, run};
 pub use self::start::member_files::Options;
 pub use self::start::signals::outlive_hangups;
-#[cfg(any(test, feature = "lab"))]
-pub use self::start::single_member::order_alone;
 pub use self::start::{Node, check_member};
 pub use self::status::progress::Progress;
 

@@ -15,8 +15,6 @@ mod network;
 mod open_files;
 mod shared;
 pub(crate) mod signals;
-#[cfg(any(test, feature = "lab"))]
-pub(crate) mod single_member;
 mod spawner;
 mod threads;
 mod workers;

@@ -11,6 +11,7 @@ mod ids;
 #[cfg(feature = "threshold")]
 mod links;
 mod lone_write;
+mod long_chain;
 mod long_results;
 mod pruned;
 mod recent_blocks;

@@ -13,8 +13,9 @@ use consortium_datadir::store::table_writer::{STANDING, Standing};
 use consortium_datadir::testing::{edit_tables, open_redb};
 use consortium_storage::Tables;
 
+use super::long_chain::order_alone;
 use crate::testing::{executed, prepare_as, put, resume, start, stop, verdict_in, verified_in};
-use crate::{Options, Promise, order_alone};
+use crate::{Options, Promise};
 
 /// Blocks that fill more than three log files.
 const BLOCKS: u64 = 300;

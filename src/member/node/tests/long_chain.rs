@@ -1,11 +1,7 @@
 //! Quickly builds a long chain for a ledger with a single member, without threads or a network.
 //!
-//! `examples/campaign` uses this to measure restarts with a long history. The real replica orders,
-//! signs and executes every block in virtual time, and the log and the local database are the same
-//! as a running member would write. Only the syncs are less frequent, which is safe because no
-//! result is reported before the end.
-//!
-//! This is part of the library because code outside it cannot create a verified submission.
+//! The real replica orders, signs and executes every block in virtual time, and the log and the
+//! local database are the same as a running member would write. Only the syncs are less frequent.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,8 +21,8 @@ use consortium_machine::{Input, Machine, Outbox, Output, Span, Time};
 use consortium_replica::{Applied, Command, Consortium, Event, Record, Timer, log_records};
 use consortium_storage::Log;
 
-use super::member_files::{MemberFiles, Options};
 use crate::clock::timers::Timers;
+use crate::start::member_files::{MemberFiles, Options};
 use crate::status::progress::Progress;
 
 /// Each transaction expires this many blocks after it is submitted.
@@ -48,7 +44,7 @@ const TIMERS_MAX: usize = 1_000;
 /// # Panics
 ///
 /// Panics if the committee has other members, or if a transaction is not admitted.
-pub fn order_alone(
+pub(super) fn order_alone(
     options: &Options,
     top: Height,
     mut operation: impl FnMut(Height) -> Bytes,
