@@ -17,6 +17,7 @@ mod round;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use consortium_api::ProblemCode;
 use consortium_blocks::Header;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
@@ -79,7 +80,8 @@ pub enum State {
 }
 
 /// Requests a proof from several members by calling `prove`, and returns the newest verified
-/// answer. Fails with `not_current` if no quorum confirms that answer.
+/// answer. Fails with `not_current` if no quorum confirms that answer. While the members are not
+/// ready, as just after their start, the read is repeated until its limit.
 ///
 /// If no member gives a valid proof, returns the members' errors. Invalid proofs are listed first,
 /// and rejections next. Denials of access are merged into the first error.
@@ -103,7 +105,8 @@ where
     };
 
     let start = Instant::now();
-    let mut unconfirmed = None;
+    let mut patience = CONFIRMED_WITHIN;
+    let mut earlier_error = None;
     loop {
         let nonce = random_bytes().map_err(|error| vec![AskError::Broken(error.to_string())])?;
         let mut round = Round::new(rules, Digest(nonce), hedge.count(), known);
@@ -113,20 +116,24 @@ where
             Ok(Verdict::Current(answer)) => return Ok(answer),
             Ok(Verdict::Unconfirmed(answer)) if answer.is_about_past() => return Ok(answer),
             Ok(Verdict::Unconfirmed(answer)) => describe_unconfirmed(answer.header()),
+            Err(mut errors) if errors[0].has_code(ProblemCode::NotReady) => {
+                patience = start.elapsed() + CONFIRMED_WITHIN;
+                errors.swap_remove(0)
+            }
             // A repetition may have had too little time, which must not hide the cause.
-            Err(errors) => match unconfirmed {
+            Err(errors) => match earlier_error {
                 Some(error) if errors[0] == AskError::Silent => return Err(vec![error]),
                 Some(_) | None => return Err(errors),
             },
         };
 
         let spent = start.elapsed() + RETRY_PAUSE;
-        if spent >= limit.min(CONFIRMED_WITHIN) {
+        if spent >= limit.min(patience) {
             return Err(vec![error]);
         }
         sleep(RETRY_PAUSE).await;
         options.limit = limit - spent;
-        unconfirmed = Some(error);
+        earlier_error = Some(error);
     }
 }
 

@@ -38,6 +38,8 @@ enum Member {
     At(u64),
     /// Like `At`, after two seconds.
     Slow(u64),
+    /// Like `At`, but is not ready until the read has only ten seconds left.
+    Starting(u64),
     /// Like `At`, but can relay the attestations of all seats.
     Connected(u64),
     /// Like `Connected`, without a seat of its own.
@@ -52,6 +54,7 @@ enum Member {
     Twin(u64),
     /// Proves this height, but attests nothing.
     Mute(u64),
+    NeverReady,
     Frozen,
     Down,
     Denies,
@@ -85,6 +88,8 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
             let late = timeout(Duration::from_secs(2), pending()).await;
             late.unwrap_or(height)
         }
+        Starting(height) if request.limit <= Duration::from_secs(10) => height,
+        Starting(_) | NeverReady => return Err(problem(503, ProblemCode::NotReady)),
         Frozen => pending().await,
         Down => return Err(AskError::Broken("down".into())),
         Denies => return Err(problem(401, ProblemCode::Unauthenticated)),
@@ -285,6 +290,16 @@ async fn a_read_without_a_quorum_fails() {
         reader.is_about_past = true;
         assert_eq!(reader.read(members).await, Some(1), "{members:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_waits_until_its_limit_for_members_that_are_not_ready() {
+    let reader = Reader::new();
+    let members = [Starting(1), Starting(1), Down, Starting(1)];
+    assert_eq!(reader.read(&members).await, Some(1));
+
+    let found = reader.try_read(&[NeverReady, Down]).await;
+    assert!(found.expect_err("nothing is proved")[0].has_code(ProblemCode::NotReady));
 }
 
 #[tokio::test(start_paused = true)]

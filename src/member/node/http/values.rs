@@ -86,7 +86,10 @@ pub(super) async fn certified<T: Send + 'static>(
     .await
     {
         Ok(Ok(_)) => prove().await,
-        Ok(Err(_)) | Err(_) => found,
+        // The committee may only just have started, so the refusal must not be final.
+        Ok(Err(_)) | Err(_) => Err(Refusal::NotReady {
+            state: "waiting for a quorum to certify its state".into(),
+        }),
     }
 }
 
