@@ -8,7 +8,7 @@ use consortium_api::{JobReport, JobState, SignedJobReport};
 use super::postgres::run;
 use super::{Rig, assert_says, pair};
 
-fn curl(arguments: &[&str]) -> String {
+pub(crate) fn curl(arguments: &[&str]) -> String {
     run(Command::new("curl").arg("-s").args(arguments)).unwrap_or_default()
 }
 

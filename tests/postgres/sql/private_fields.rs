@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use crate::monitoring::curl;
 use crate::tables::MEMBERS;
 use crate::{Rig, assert_says, destination_of};
 
@@ -80,6 +81,63 @@ impl Rig {
             line.split(' ').chain(["--dir=alice", "--as=alice"]),
         ))
     }
+
+    /// Returns the number of requests that the members have answered so far.
+    fn requests(&self) -> usize {
+        let mut count = 0;
+        for member in self.members_among(&MEMBERS) {
+            for line in curl(&[&format!("{}/metrics", self.url_of(member))]).lines() {
+                if line.starts_with("consortium_api_requests_total") {
+                    let (_, value) = line.rsplit_once(' ').expect("a value");
+                    count += value.parse::<usize>().expect("a number");
+                }
+            }
+        }
+        count
+    }
+}
+
+#[test]
+#[ignore = "long: counts the requests for many records"]
+fn a_load_a_backfill_and_changes_make_no_request_for_each_record() {
+    const RECORDS: usize = 600;
+    let Some(mut rig) = destination_of(&["alice", "bob"]) else {
+        return;
+    };
+    // A private rule could need the history of each record.
+    let (fields, _) = PRIVATE.split_once("[spaces").expect("it has rules");
+    rig.agree_on(&[RULEBOOK, fields].concat());
+
+    let mut rows = "id,seller,buyer,status,total\n".to_owned();
+    let mut keys = Vec::new();
+    for id in 0..RECORDS {
+        rows += &format!("{id},alice,bob,due,{id}\n");
+        keys.push(format!("invoices/{id}"));
+    }
+    fs::write(rig.path("rows.csv"), rows).expect("the file is written");
+    fs::write(rig.path("keys"), keys.join("\n")).expect("the file is written");
+    rig.alice("import rows.csv --prefix invoices/ --key-column id");
+
+    let copy = |rig: &mut Rig, options: &[&str], table: &str, status: &str| {
+        let before = rig.requests();
+        rig.apply(options);
+        let whole = format!(
+            "SELECT count(*) FROM ledger.{table}
+            WHERE key = 'invoices/' || (value ->> 'total') AND value ->> 'status' = '{status}'"
+        );
+        rig.shows(&whole, &RECORDS.to_string());
+        rig.kill("apply");
+
+        let requests = rig.requests() - before;
+        let context = format!("{requests} for {table}, {status}");
+        assert!((1..RECORDS).contains(&requests), "{context}");
+    };
+    copy(&mut rig, &["--rulebook"], "invoices", "due");
+    copy(&mut rig, &["--rulebook", "--history"], "history", "due");
+
+    // These transactions do not carry the parts.
+    rig.alice("submit set --keys-file keys status=paid");
+    copy(&mut rig, &["--rulebook", "--history"], "history", "paid");
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! Opens the records in verified changes, with the parts that their transactions carry.
+//! Opens the records that a follower has received together, each with a result of its own.
 //!
-//! A part is written once, and a reference can be introduced only together with its part. The
-//! transaction thus has the same envelope, signing key and block as a read of the part would prove.
+//! Verified changes bring the parts that their transactions carry. A part is written once, and a
+//! reference can be introduced only together with its part. The transaction thus has the same
+//! envelope, signing key and block as a read of the part would prove.
 //!
 //! Invariants:
 //! - A carried part counts only if it decrypts under its own key. In every other case the members
@@ -15,8 +16,8 @@ use super::versions::Version;
 use crate::entries::{Content, Entries, Entry, Error, StoredForm};
 use crate::feed::Change;
 
-/// The records of some changes, which share the requests for the parts that they do not carry.
-pub(crate) struct FollowedRecords<'a> {
+/// The records of some changes or of a page, which share the requests for their parts.
+pub struct FollowedRecords<'a> {
     entries: &'a Entries,
     opening: Opening,
 }
@@ -24,7 +25,7 @@ pub(crate) struct FollowedRecords<'a> {
 impl<'a> FollowedRecords<'a> {
     /// Prepares to open `changes`. The `entries` must already include their blocks.
     #[crate::compiled_once]
-    pub(crate) async fn of(entries: &'a Entries, changes: &[&Change]) -> Self {
+    pub async fn of(entries: &'a Entries, changes: &[&Change]) -> Self {
         let mut opening = Opening::new(entries);
         let mut records = Vec::new();
         for change in changes {
@@ -52,8 +53,34 @@ impl<'a> FollowedRecords<'a> {
         Self { entries, opening }
     }
 
-    /// Like [`Entries::open_record`], for the entry of one of the changes.
-    pub(crate) async fn open(&self, entry: &mut Entry) -> Result<(), Error> {
+    /// Prepares to open the `listed` versions. The `entries` must already include their page.
+    #[crate::compiled_once]
+    pub async fn of_page(entries: &'a Entries, listed: &[consortium_records::Entry]) -> Self {
+        let mut records = Vec::new();
+        for item in listed {
+            if let Some(version) = &item.version
+                && let Some(value) = &version.value
+                && entries.opens_records()
+                && may_have_parts(&item.key, value)
+            {
+                let entry = Entry::new(item.key.clone(), Content::Value(value.clone()));
+                records.push(entry.written_as(version));
+            }
+        }
+
+        // This only saves requests. A record that needs one of them reports its failure.
+        let opening = Opening::new(entries);
+        let records = Vec::from_iter(&records);
+        Box::pin(opening.prepare(&records)).await.ok();
+        Self { entries, opening }
+    }
+
+    /// Like [`Entries::open_record`], for the entry of one of these records.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Entries::read`].
+    pub async fn open(&self, entry: &mut Entry) -> Result<(), Error> {
         let is_record =
             matches!(&entry.content, Content::Value(value) if may_have_parts(&entry.key, value));
         if !is_record || !self.entries.opens_records() {
@@ -61,20 +88,6 @@ impl<'a> FollowedRecords<'a> {
         }
         Box::pin(self.opening.open_entry(entry)).await
     }
-}
-
-/// Like [`Entries::open_record`], for the entry that `change` has written.
-///
-/// # Errors
-///
-/// Fails like [`Entries::read`].
-pub async fn open_changed_record(
-    entries: &Entries,
-    change: &Change,
-    entry: &mut Entry,
-) -> Result<(), Error> {
-    let records = FollowedRecords::of(entries, &[change]).await;
-    records.open(entry).await
 }
 
 impl Opening {

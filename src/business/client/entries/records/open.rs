@@ -380,6 +380,19 @@ impl Opening {
         is_withheld.then_some(Hidden::Withheld)
     }
 
+    /// Reads what the stored `records` of one page will probably need.
+    pub(super) async fn prepare(&self, records: &[&Entry]) -> Result<(), Error> {
+        let mut stored = Vec::with_capacity(records.len());
+        for entry in records {
+            self.versions.supply(entry);
+            stored.extend(stored_value(entry).map(|value| (&entry.key, value)));
+        }
+
+        self.read_ahead(&stored).await?;
+        self.read_inputs_ahead(records).await;
+        Ok(())
+    }
+
     /// Lists the parts that lie together. Those that it misses are read one by one. Each of the
     /// `records` is a key with its stored value.
     pub(super) async fn read_ahead(&self, records: &[(&Bytes, &Bytes)]) -> Result<(), Error> {
@@ -478,15 +491,8 @@ impl Entries {
             }
 
             let opening = Opening::new(self);
-            let mut stored = Vec::with_capacity(records.len());
-            let mut listed: Vec<&Entry> = Vec::with_capacity(records.len());
-            for entry in &records {
-                opening.versions.supply(entry);
-                listed.push(entry);
-                stored.extend(stored_value(entry).map(|value| (&entry.key, value)));
-            }
-            opening.read_ahead(&stored).await?;
-            opening.read_inputs_ahead(&listed).await;
+            let listed = Vec::from_iter(records.iter().map(|entry| &**entry));
+            opening.prepare(&listed).await?;
 
             // The check of a version builds on that of the one before it, which a history has next.
             let opening = &opening;

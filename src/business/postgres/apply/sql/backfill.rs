@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::history::{Gap, Reason};
 use super::listing::{closing_of, dropped};
-use super::row::{Row, RowMaker, Stored};
+use super::row::{Row, RowMaker};
 use super::state::Backfill;
 use super::table::Table;
 use crate::apply::Plan;
@@ -32,6 +32,9 @@ use crate::apply::rows::BATCH_BYTES_MAX;
 const STEP_MOST: Duration = Duration::from_millis(200);
 /// The number of keys that a step lists. It discards those for which it has no time.
 const KEYS_MAX: u16 = 500;
+/// The number of versions with private fields at which a step is full. They are opened together
+/// after the reading, so [`STEP_MOST`] does not limit that work.
+const RECORDS_MAX: usize = 500;
 
 /// One step of a backfill.
 pub(super) struct Step<'a> {
@@ -39,7 +42,8 @@ pub(super) struct Step<'a> {
     table: Table<'a>,
     position: Backfill,
     started_at: Instant,
-    rows: Vec<Row>,
+    /// The versions to record, oldest first for each key.
+    entries: Vec<Entry>,
     bytes: usize,
     shortened: Vec<Shortened>,
 }
@@ -73,7 +77,7 @@ impl<'a> Step<'a> {
             table,
             position,
             started_at: Instant::now(),
-            rows: Vec::new(),
+            entries: Vec::new(),
             bytes: 0,
             shortened: Vec::new(),
         }
@@ -83,7 +87,9 @@ impl<'a> Step<'a> {
         let is_complete = self.read().await?;
 
         let table = self.table;
-        let has_recorded = table.complete_history(&Vec::from_iter(&self.rows)).await?;
+        let maker = RowMaker::new(self.plan, table.space);
+        let rows = maker.rows(self.entries).await?;
+        let has_recorded = table.complete_history(&Vec::from_iter(&rows)).await?;
         for key in &self.shortened {
             if table.count_versions(&key.stored_key, key.until_us).await? < key.versions_count {
                 let gap = Gap {
@@ -188,7 +194,7 @@ impl<'a> Step<'a> {
             from = None;
         }
 
-        let first_row = self.rows.len();
+        let first_index = self.entries.len();
         let mut oldest = newest.number;
         let mut block = None;
         let mut shortened = Shortened {
@@ -205,7 +211,7 @@ impl<'a> Step<'a> {
                 let its_block = Some((version.time_us, version.height));
                 if block.is_some() && block != its_block && self.is_full() {
                     self.position.version = Some(version.number);
-                    self.rows[first_row..].reverse();
+                    self.entries[first_index..].reverse();
                     return Ok(false);
                 }
 
@@ -215,7 +221,9 @@ impl<'a> Step<'a> {
                     if block != its_block {
                         shortened.versions_count = version.number;
                     }
-                    self.add(entry).await?;
+                    let value_bytes = version.value.as_ref().map_or(0, Bytes::len);
+                    self.bytes += size_of::<Row>() + 2 * key.len() + value_bytes;
+                    self.entries.push(entry);
                 } else {
                     shortened.versions_count = version.number.saturating_sub(1);
                 }
@@ -233,13 +241,13 @@ impl<'a> Step<'a> {
             let answer = match self.ask(&query).await? {
                 Response::Page(page) => page.answer,
                 Response::Closed(closing) => {
-                    self.rows.truncate(first_row);
+                    self.entries.truncate(first_index);
                     self.move_to(closing.end());
                     return Ok(false);
                 }
                 // The next step reads these versions again.
                 Response::Outdated => {
-                    self.rows.truncate(first_row);
+                    self.entries.truncate(first_index);
                     return Ok(false);
                 }
             };
@@ -250,7 +258,7 @@ impl<'a> Step<'a> {
             };
         }
 
-        self.rows[first_row..].reverse();
+        self.entries[first_index..].reverse();
         // Without an earlier entry, the key is new, even if its numbers begin above 1.
         if before.is_some() && oldest > lowest {
             self.shortened.push(shortened);
@@ -266,17 +274,10 @@ impl<'a> Step<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.bytes > BATCH_BYTES_MAX || self.started_at.elapsed() > STEP_MOST
-    }
-
-    async fn add(&mut self, entry: Entry) -> Result<(), Trouble> {
-        let maker = RowMaker::new(self.plan, self.table.space);
-        if let Some(stored) = Stored::of_entry(entry) {
-            let row = maker.row(stored).await?.detached();
-            self.bytes += row.bytes();
-            self.rows.push(row);
-        }
-        Ok(())
+        let has_private_fields = self.table.space.has_private_fields;
+        has_private_fields && self.entries.len() >= RECORDS_MAX
+            || self.bytes > BATCH_BYTES_MAX
+            || self.started_at.elapsed() > STEP_MOST
     }
 
     /// Runs `query`. If no member serves its closed prefix, notes that as a gap.

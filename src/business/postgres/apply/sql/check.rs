@@ -9,7 +9,7 @@ use consortium_client::Page;
 use consortium_records::{Moment, Query};
 
 use super::listing::{Listing, Sweep, not_served};
-use super::row::{Row, RowMaker, Stored};
+use super::row::{Row, RowMaker, live_version};
 use super::state::{self, Condition, Saved};
 use super::table::Table;
 use super::{check_agreements, present};
@@ -122,9 +122,9 @@ impl Comparison<'_> {
         self.is_behind |= listing.sequence > self.saved.next;
         while let Some(page) = listing.take() {
             self.sweep.advance(&page.entries);
-            let versions = page.entries.into_iter().filter_map(Stored::of_entry);
-            let versions = versions.filter(|stored| stored.value.is_some());
-            let rows = maker.rows(versions.collect()).await?;
+            let mut entries = page.entries;
+            entries.retain(|entry| live_version(entry).is_some());
+            let rows = maker.rows(entries).await?;
             let rows = Vec::from_iter(&rows);
 
             self.checked.rows += rows.len() as u64;

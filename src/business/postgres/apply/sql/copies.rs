@@ -52,7 +52,7 @@ pub(super) struct Copies<'a> {
     actions: BTreeMap<String, Vec<Action>>,
     /// For each table, the records with private fields whose actions have no real row yet, each
     /// with the index of its action.
-    unopened: BTreeMap<String, Vec<(usize, Stored)>>,
+    unopened: BTreeMap<String, Vec<(usize, Change)>>,
     steps: Vec<Step>,
     queued_bytes: usize,
     /// The time of the last event before the queued changes.
@@ -338,14 +338,12 @@ impl<'a> Copies<'a> {
 
             let actions = self.actions.entry(name.clone()).or_default();
             if space.has_private_fields && stored.value.take().is_some() {
-                let mut record = Stored::of_change(change);
-                record.change = Some(Box::new(change.clone()));
                 let unopened = self.unopened.entry(name.clone()).or_default();
-                unopened.push((actions.len(), record));
+                unopened.push((actions.len(), change.clone()));
             }
 
             let maker = RowMaker::new(plan, space);
-            let row = Box::new(maker.row(stored).await?.detached());
+            let row = Box::new(maker.row(&stored, None).await?.detached());
             self.queued_bytes += row.bytes();
 
             let action = Action::Write {
@@ -368,8 +366,8 @@ impl<'a> Copies<'a> {
     async fn open_records(&mut self) -> Result<(), Halt> {
         for (name, records) in mem::take(&mut self.unopened) {
             let maker = RowMaker::new(self.plan, &self.saved.tables[&name]);
-            let (indices, versions): (Vec<_>, Vec<_>) = records.into_iter().unzip();
-            let rows = maker.rows(versions).await?;
+            let (indices, changes): (Vec<_>, Vec<_>) = records.into_iter().unzip();
+            let rows = maker.changed_rows(&changes).await?;
 
             let actions = self.actions.entry(name).or_default();
             for (index, opened) in indices.into_iter().zip(rows) {

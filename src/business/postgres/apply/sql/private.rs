@@ -24,8 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consortium_client::committee::Height;
 use consortium_client::entries::{self, Breach, Content, Entries, Entry, Hidden, HiddenField};
-use consortium_client::feed::Change;
-use consortium_client::unstable::open_changed_record;
+use consortium_client::unstable::FollowedRecords;
 use consortium_crypto::PublicKey;
 use consortium_records::raw_fields;
 use serde::{Deserialize, Serialize};
@@ -117,13 +116,13 @@ impl Reference {
         serde_json::from_str(text.lines().next()?).ok()
     }
 
-    /// Opens the record, or returns why the members do not let us. The `change` that has written it
-    /// saves the requests for its new parts.
+    /// Opens the record, or returns why the members do not let us. If it is one of several `records`,
+    /// it shares their requests.
     pub(super) async fn open(
         &self,
         entries: &Entries,
         key: &Bytes,
-        change: Option<&Change>,
+        records: Option<&FollowedRecords<'_>>,
     ) -> Result<Result<Whole, String>, Halt> {
         let record = Bytes::from(self.record.clone());
         let opened = async {
@@ -136,8 +135,8 @@ impl Reference {
             entry.time_us = Some(self.time_us);
             let signers = self.signers.split(',').filter(|name| !name.is_empty());
             entry.signers = signers.map(str::to_owned).collect();
-            match change {
-                Some(change) => open_changed_record(entries, change, &mut entry).await?,
+            match records {
+                Some(records) => records.open(&mut entry).await?,
                 None => entries.open_record(&mut entry).await?,
             }
             Ok(entry)
@@ -295,7 +294,7 @@ impl RowMaker<'_> {
         record: &str,
         client: PublicKey,
         version: Option<u64>,
-        change: Option<&Change>,
+        records: Option<&FollowedRecords<'_>>,
     ) -> Result<(), Halt> {
         let mut reference = Reference {
             fields: Vec::new(),
@@ -307,7 +306,7 @@ impl RowMaker<'_> {
             version,
         };
         let whole = match reference
-            .open(self.entries, &row.stored_key, change)
+            .open(self.entries, &row.stored_key, records)
             .await?
         {
             Ok(whole) => whole,

@@ -17,7 +17,7 @@ use tokio_postgres::Client;
 
 use super::displaced::Written;
 use super::listing::{Listing, Sweep, not_served};
-use super::row::{FORGOTTEN, Row, RowMaker, Stored, key_text};
+use super::row::{FORGOTTEN, Row, RowMaker, key_text, live_version};
 use super::state::{Condition, Space};
 use super::table::{Erased, HISTORY, Table};
 use crate::Halt;
@@ -198,23 +198,20 @@ impl Merge<'_> {
         Ok(left_out)
     }
 
-    async fn page(&mut self, entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Trouble> {
+    async fn page(&mut self, mut entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Trouble> {
         let plan = self.reload.plan;
         let table = self.table;
         let maker = RowMaker::new(plan, table.space);
 
         self.sweep.advance(&entries);
-        let mut versions = Vec::with_capacity(entries.len());
+        entries.retain(|entry| live_version(entry).is_some());
         let mut forgotten = Vec::new();
-        for stored in entries.into_iter().filter_map(Stored::of_entry) {
-            if stored.value.is_some() {
-                if stored.is_forgotten {
-                    forgotten.push(stored.key.clone());
-                }
-                versions.push(stored);
+        for entry in &entries {
+            if live_version(entry).is_some_and(|version| version.is_forgotten) {
+                forgotten.push(entry.key.clone());
             }
         }
-        let rows = maker.rows(versions).await?;
+        let rows = maker.rows(entries).await?;
 
         if !forgotten.is_empty() {
             let keys = Vec::from_iter(forgotten.iter().map(|key| &key[..]));

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use consortium_client::committee::Height;
 use consortium_client::entries::{Entries, StoredForm};
 use consortium_client::feed::Change;
+use consortium_client::unstable::FollowedRecords;
 use consortium_crypto::PublicKey;
-use consortium_records::{Entry, without_epoch};
+use consortium_records::{Entry, Version, without_epoch};
 use consortium_tables::{Unopened, decrypt};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -29,7 +30,7 @@ const OPENINGS_MAX: usize = 32;
 
 /// One version of a key, as the ledger stores it.
 pub(super) struct Stored {
-    pub(super) key: Bytes,
+    key: Bytes,
     /// `None` for a deletion.
     pub(super) value: Option<Bytes>,
     /// The number of the version, which an event does not have.
@@ -39,9 +40,7 @@ pub(super) struct Stored {
     signers: String,
     height: u64,
     time_us: u64,
-    pub(super) is_forgotten: bool,
-    /// The change in an event, which carries the record's new parts.
-    pub(super) change: Option<Box<Change>>,
+    is_forgotten: bool,
 }
 
 /// A row of a space's table or of its history.
@@ -79,12 +78,11 @@ impl Stored {
             height: change.height.0,
             time_us: change.time_us,
             is_forgotten: false,
-            change: None,
         }
     }
 
     /// Returns `None` if the entry's version is no longer retained.
-    pub(super) fn of_entry(entry: Entry) -> Option<Self> {
+    fn of_entry(entry: Entry) -> Option<Self> {
         let version = entry.version?;
         // A change in the feed has no people, and both must give the same row.
         let signers = Vec::from_iter(version.signers()).join(",");
@@ -97,7 +95,6 @@ impl Stored {
             height: version.height,
             time_us: version.time_us,
             is_forgotten: version.is_forgotten,
-            change: None,
         })
     }
 }
@@ -119,8 +116,13 @@ impl<'a> RowMaker<'a> {
         }
     }
 
-    /// Returns the row for `stored`. It fails only if a request to the members does.
-    pub(super) async fn row(self, stored: Stored) -> Result<Row, Halt> {
+    /// Returns the row for `stored`, which may be one of `records`. It fails only if a request to
+    /// the members does.
+    pub(super) async fn row(
+        self,
+        stored: &Stored,
+        records: Option<&FollowedRecords<'_>>,
+    ) -> Result<Row, Halt> {
         let space = self.space;
         let text = if space.is_hidden {
             None
@@ -130,18 +132,18 @@ impl<'a> RowMaker<'a> {
         let mut row = Row {
             key: text.map_or_else(|| escaped(&stored.key), str::to_owned),
             has_stored_key: text.is_none() || space.is_forgettable,
-            stored_key: stored.key,
+            stored_key: stored.key.clone(),
             raw: None,
             problem: None,
             reference: None,
             hidden_fields: None,
             breach: None,
-            signers: stored.signers,
+            signers: stored.signers.clone(),
             height: stored.height,
             time_us: stored.time_us,
             is_deleted: stored.value.is_none(),
         };
-        let Some(value) = stored.value else {
+        let Some(value) = stored.value.clone() else {
             return Ok(row);
         };
 
@@ -157,8 +159,7 @@ impl<'a> RowMaker<'a> {
         } else if space.has_private_fields
             && let Ok(record) = str::from_utf8(&value)
         {
-            let change = stored.change.as_deref();
-            self.open_record(&mut row, record, stored.client, stored.number, change)
+            self.open_record(&mut row, record, stored.client, stored.number, records)
                 .await?;
         } else {
             let content = self.content(&row.stored_key, stored.client, value).await?;
@@ -169,16 +170,45 @@ impl<'a> RowMaker<'a> {
         Ok(row)
     }
 
-    /// Returns the rows for the `versions` in their order. Private fields take requests, so several
-    /// records are opened at once.
-    pub(super) async fn rows(self, versions: Vec<Stored>) -> Result<Vec<Row>, Halt> {
-        let at_once = if self.space.has_private_fields {
-            OPENINGS_MAX
+    /// Returns the rows for the retained `entries` in their order.
+    pub(super) async fn rows(self, entries: Vec<Entry>) -> Result<Vec<Row>, Halt> {
+        let records = if self.space.has_private_fields {
+            Some(FollowedRecords::of_page(self.entries, &entries).await)
         } else {
-            1
+            None
         };
-        let rows = stream::iter(versions).map(|stored| self.row(stored));
-        Box::pin(rows.buffered(at_once).try_collect()).await
+
+        let versions = Vec::from_iter(entries.into_iter().filter_map(Stored::of_entry));
+        let Some(records) = records else {
+            return self.rows_in_turn(&versions, None).await;
+        };
+
+        // The versions of one key take turns, because the check of each builds on the previous one.
+        let histories = versions.chunk_by(|one, next| one.key == next.key);
+        let rows = histories.map(|history| self.rows_in_turn(history, Some(&records)));
+        Box::pin(stream::iter(rows).buffered(OPENINGS_MAX).try_concat()).await
+    }
+
+    async fn rows_in_turn(
+        self,
+        versions: &[Stored],
+        records: Option<&FollowedRecords<'_>>,
+    ) -> Result<Vec<Row>, Halt> {
+        let mut rows = Vec::with_capacity(versions.len());
+        for stored in versions {
+            rows.push(self.row(stored, records).await?);
+        }
+        Ok(rows)
+    }
+
+    /// Returns the rows for the `changes` of records with private fields, in their order.
+    pub(super) async fn changed_rows(self, changes: &[Change]) -> Result<Vec<Row>, Halt> {
+        let records = FollowedRecords::of(self.entries, &Vec::from_iter(changes)).await;
+
+        // These do not take turns, because each may need a request for the number of its version.
+        let versions = Vec::from_iter(changes.iter().map(Stored::of_change));
+        let rows = stream::iter(&versions).map(|stored| self.row(stored, Some(&records)));
+        Box::pin(rows.buffered(OPENINGS_MAX).try_collect()).await
     }
 
     /// Decrypts `value` if necessary, and checks whether it is JSON.
@@ -241,6 +271,12 @@ impl Row {
         let raw_bytes = self.raw.as_ref().map_or(0, Bytes::len);
         size_of::<Self>() + 2 * self.key.len() + raw_bytes + texts_bytes
     }
+}
+
+/// Returns the version of `entry`, unless that is a deletion or is no longer retained.
+pub(super) fn live_version(entry: &Entry) -> Option<&Version> {
+    let version = entry.version.as_ref()?;
+    version.value.is_some().then_some(version)
 }
 
 /// Returns `bytes` if PostgreSQL can store them as `text`.
