@@ -29,6 +29,13 @@ class Ledger(Machine):
         self.urls: list[str] = []
         self.pids: list[int] = []
 
+        # The clients would load a debug build of their native modules if that is the newer one, so
+        # they get a target directory that has only the program's build.
+        target = self.dir / "target"
+        target.mkdir()
+        (target / "release").symlink_to(program.parent)
+        self.variables["CARGO_TARGET_DIR"] = str(target)
+
     def found(self, business: Business) -> None:
         """Starts the members, and gives them the rulebook and the orders."""
         dev = self.start("dev", "dev", "--names", ",".join(COMPANIES), "--dir", "ledger")

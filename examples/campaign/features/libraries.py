@@ -19,7 +19,8 @@ from .ledger import BUYER, SELLER, Ledger
 class Python(Interface):
     def __init__(self, ledger: Ledger) -> None:
         super().__init__(ledger)
-        os.environ["CONSORTIUM_HOME"] = str(ledger.home)
+        for name in ("CONSORTIUM_HOME", "CARGO_TARGET_DIR"):
+            os.environ[name] = ledger.variables[name]
         genesis = Genesis.load(ledger.dir / "ledger/genesis.json")
         self.runner = asyncio.Runner()
         self.seller = AsyncClient(ledger.urls, genesis, Key.named(SELLER), timeout=DEADLINE_SECONDS)
