@@ -101,9 +101,8 @@ impl Desk {
             let authors = grants.get(&draft.author.subject);
             let authors = authors.map(Vec::as_slice).unwrap_or_default();
             let typed = self.typed_in(draft)?;
-            let quotes = typed.quotes_among(&found, authors, &rulebook);
-            if quotes != draft.quotes {
-                Box::pin(self.review_draft(id, quotes, &found, &rulebook)).await?;
+            if draft.has_quotes() || !typed.quotes_among(&found, authors, &rulebook).is_empty() {
+                Box::pin(self.review_draft(id, &found, authors, &rulebook)).await?;
             }
         }
         Ok(erasures_count)

@@ -11,7 +11,7 @@
 //! - A text gets only quotes that its author may read, so that nobody can test a guess by waiting
 //!   for the text to disappear. Enforced by `quotes_among`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_rulebook::{Field, Kind, Space};
 use consortium_sheets::Json;
@@ -20,6 +20,7 @@ use unicode_normalization::UnicodeNormalization;
 
 use crate::access::rights::Right;
 use crate::access::view::View;
+use crate::agreements::case::Seen;
 use crate::config::Grant;
 use crate::desk::Desk;
 use crate::erasure::has_erasable_values;
@@ -48,6 +49,9 @@ pub(crate) struct Quote {
 }
 
 pub(crate) type Quotes = BTreeSet<Quote>;
+
+/// The quotes that the records have now, each with one of those records.
+pub(crate) type Found = BTreeMap<Quote, Seen>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Term {
@@ -116,12 +120,12 @@ impl Terms {
     /// Returns those of the `found` quotes that these terms have, and that all `authors` may read.
     pub(crate) fn quotes_among(
         &self,
-        found: &Quotes,
+        found: &Found,
         authors: &[Grant],
         rulebook: &ActiveRulebook,
     ) -> Quotes {
         let mut quotes = Quotes::new();
-        for quote in found.iter().filter(|quote| self.has(quote)) {
+        for quote in found.keys().filter(|quote| self.has(quote)) {
             let may_read = |grant: &Grant| {
                 let view = View::new(grant, Right::Read, rulebook, &quote.space);
                 view.is_ok_and(|view| quote.field == KEY || view.shows(&quote.field))
@@ -169,8 +173,8 @@ impl Terms {
 
 impl Desk {
     /// Returns the quotes among `terms` in the present values of all spaces, whoever may read them.
-    pub(crate) async fn find_quotes(&self, terms: &Terms) -> Result<Quotes, Problem> {
-        let mut found = Quotes::new();
+    pub(crate) async fn find_quotes(&self, terms: &Terms) -> Result<Found, Problem> {
+        let mut found = Found::new();
         let is_empty = terms.words.is_empty() && terms.parts.is_empty();
         let can_erase = self
             .mirror
@@ -198,17 +202,17 @@ impl Desk {
                 table.map_or_default(|table| table.sections(&KeyRange::default()))
             };
 
-            let mut look_in = |field: &str, value: &str| {
-                for term in terms.shared_with(value, &space.name, &common) {
-                    found.insert(Quote {
-                        space: space.name.clone(),
-                        field: field.to_owned(),
-                        term,
-                    });
-                }
-            };
             for row in sections.iter().flat_map(|section| &section.rows) {
-                visit_erasable(row, space, &mut look_in);
+                visit_erasable(row, space, &mut |field: &str, value: &str| {
+                    for term in terms.shared_with(value, &space.name, &common) {
+                        let quote = Quote {
+                            space: space.name.clone(),
+                            field: field.to_owned(),
+                            term,
+                        };
+                        found.entry(quote).or_insert_with(|| Seen::of(row, space));
+                    }
+                });
             }
         }
         Ok(found)

@@ -19,7 +19,7 @@ use crate::config::Grant;
 use crate::desk::Desk;
 use crate::migrate::SavedItem;
 use crate::problem::{Code, Problem};
-use crate::quotes::{Quotes, Terms, is_personal};
+use crate::quotes::{Found, Quotes, Terms, is_personal};
 use crate::spaces::ActiveRulebook;
 use crate::store::{CENTURY, Shelf};
 
@@ -165,11 +165,11 @@ impl SavedList<'_> {
     /// Removes the items with a quote that is no longer `found`, and notes the others' new quotes.
     pub(crate) async fn review(
         &self,
-        found: &Quotes,
+        found: &Found,
         rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
         for (name, item) in &self.items {
-            let is_outdated = !item.quotes.is_subset(found);
+            let is_outdated = item.quotes.iter().any(|quote| !found.contains_key(quote));
             let terms = terms_of(name, &item.text, self.saved.kind, self.space);
             let quotes = terms.quotes_among(found, &self.authors, rulebook);
             if !is_outdated && quotes.is_subset(&item.quotes) {

@@ -258,8 +258,14 @@ async fn an_erased_value_leaves_what_was_typed_in_other_spaces(
     desk: &Desk<'_>,
     erp: &Caller,
 ) {
-    let visit = json!({"host": "alice", "guest": "May Somerville"});
-    erp.write(&[put("visits", "3", 0, visit)]).await.unwrap();
+    let visit = |guest| json!({"host": "alice", "guest": guest});
+    let visits = [
+        put("visits", "3", 0, visit("May Somerville")),
+        put("visits", "4", 0, visit("Emmy Noether")),
+        put("visits", "5", 0, visit("Emmy Noether")),
+        put("visits", "6", 0, visit("Mary Anning")),
+    ];
+    erp.write(&visits).await.unwrap();
 
     for (name, options) in [
         ("Due%20in%20May", "search=may"),
@@ -286,6 +292,8 @@ async fn an_erased_value_leaves_what_was_typed_in_other_spaces(
         ("3", "Refund for Somerville", "east"),
         ("4", "Bill for May", "east"),
         ("5", "Gift for Somerville", "at May Somerville's"),
+        ("6", "Tea", "at May Somerville's"),
+        ("7", "Coffee", "with Noether"),
     ] {
         let bill = json!({"site": site, "status": "new", "total": 1});
         let body = json!({"changes": [put("bills", key, 0, bill)], "parties": [], "title": title});
@@ -303,10 +311,25 @@ async fn an_erased_value_leaves_what_was_typed_in_other_spaces(
     assert!(!shown.to_string().contains("Somerville"), "{shown}");
     assert_eq!(shown[1]["state"], "draft");
     assert_eq!(shown[2]["title"], "Bill for May");
+    assert_eq!(shown[4]["ending"], "erased");
 
     assert_eq!(saved_names(erp, BILL_VIEWS).await, ["Due in May"]);
     assert_eq!(saved_names(erp, BILL_LAYOUTS).await, ["b"]);
     for guesser in &guessers {
         assert_eq!(saved_names(guesser, BILL_VIEWS).await, ["guess"]);
     }
+
+    // A draft stays while another record has the name, even if only in its history.
+    let coffee = format!("/v1/agreements/{}", text(&drafts[4]["id"]));
+    world.run("alice", "forget visits/4 --as alice");
+    assert_eq!(erp.get(&coffee).await.unwrap()["state"], "draft");
+    let edit = put("visits", "5", 1, visit("Sophie Germain"));
+    erp.write(&[edit]).await.unwrap();
+    world.run("alice", "forget visits/6 --as alice");
+    assert_eq!(erp.get(&coffee).await.unwrap()["state"], "draft");
+
+    world.run("alice", "forget visits/5 --as alice");
+    let ended = erp.get(&coffee).await.unwrap();
+    assert_eq!(ended["ending"], "erased");
+    assert!(!ended.to_string().contains("Noether"), "{ended}");
 }

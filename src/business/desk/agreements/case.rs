@@ -28,7 +28,7 @@ use crate::desk::Desk;
 use crate::mirror::current::Current;
 use crate::mirror::row::Row;
 use crate::problem::{Code, Problem, unless_refused};
-use crate::quotes::Quotes;
+use crate::quotes::{Quote, Quotes};
 use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 use crate::writes::journal::outcome_unknown;
@@ -41,7 +41,7 @@ pub(super) const DECIDED_RETENTION: Duration = Duration::from_secs(14 * 86_400);
 /// How many versions of a draft's record are searched for an erasure.
 const SEARCHED_VERSIONS_MAX: u16 = 100;
 
-const ERASED: &str = "a record of this draft may have been erased since, so make a new draft";
+pub(super) const ERASED: &str = "data in this draft may have been erased, so make a new draft";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Draft {
@@ -69,13 +69,23 @@ pub(crate) struct Draft {
     /// Whether its terms and title have been deleted. `operation` then only names the spaces.
     #[serde(default)]
     pub(crate) is_purged: bool,
-    /// The erasable values that its title and its terms quote.
+    /// The erasable values that its title quotes.
     #[serde(default)]
     pub(crate) quotes: Quotes,
+    /// Those that its terms quote.
+    #[serde(default)]
+    pub(super) sources: Vec<Source>,
+}
+
+/// A quote, and the last record that was seen to have it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Source {
+    pub(super) quote: Quote,
+    pub(super) record: Seen,
 }
 
 /// A record, and the time of the version that the desk has seen.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seen {
     key: Vec<u8>,
     time_us: Option<u64>,
@@ -129,9 +139,24 @@ impl Draft {
             Ok(_) | Err(_) => Err(Problem::internal("a draft is damaged")),
         }
     }
+
+    pub(crate) fn has_quotes(&self) -> bool {
+        !self.quotes.is_empty() || !self.sources.is_empty()
+    }
 }
 
 impl Seen {
+    pub(crate) fn of(row: &Row, space: &Space) -> Self {
+        let mut fields = erasable_fields(space);
+        fields.retain(|name| row.hidden_fields.iter().all(|field| field.name != *name));
+        Self {
+            key: row.key.to_vec(),
+            time_us: row.changed_at_us(),
+            erasure_count: row.erasure_count(),
+            fields,
+        }
+    }
+
     /// Returns whether `row` may show an erasure that the desk had not seen.
     fn may_be_erased_in(&self, row: &Row) -> bool {
         let has_become = |reason: Hidden| {
@@ -390,18 +415,7 @@ impl Desk {
             let entry = self.read_existing(key).await?;
             row = entry.map(|entry| Arc::new(Row::of(entry, space)));
         }
-        let Some(row) = row else {
-            return Ok(None);
-        };
-
-        let mut fields = erasable_fields(space);
-        fields.retain(|name| row.hidden_fields.iter().all(|field| field.name != *name));
-        Ok(Some(Seen {
-            key: key.to_vec(),
-            time_us: row.changed_at_us(),
-            erasure_count: row.erasure_count(),
-            fields,
-        }))
+        Ok(row.map(|row| Seen::of(&row, space)))
     }
 
     /// Hides the terms of a draft whose record may have been erased.
@@ -410,18 +424,26 @@ impl Desk {
         case: &mut Case,
         rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
-        let Some(draft) = &case.draft else {
-            return Ok(());
-        };
-
-        for seen in &draft.erasable {
-            // A key that the desk cannot read must not keep people from rejecting the draft.
-            if unless_refused(self.may_be_erased_since(seen, rulebook).await)?.unwrap_or(true) {
-                case.opened = Err(ERASED.to_owned());
-                break;
-            }
+        if let Some(draft) = &case.draft
+            && self.may_any_be_erased(&draft.erasable, rulebook).await?
+        {
+            case.opened = Err(ERASED.to_owned());
         }
         Ok(())
+    }
+
+    pub(super) async fn may_any_be_erased(
+        &self,
+        records: &[Seen],
+        rulebook: &ActiveRulebook,
+    ) -> Result<bool, Problem> {
+        for seen in records {
+            // A key that the desk cannot read must not keep people from rejecting the draft.
+            if unless_refused(self.may_be_erased_since(seen, rulebook).await)?.unwrap_or(true) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether the record may have been erased since it was `seen`. If it has been deleted
@@ -480,7 +502,9 @@ impl Desk {
             // The terms may have a value that is erased later.
             Stage::Sent { .. } | Stage::Unknown => {
                 decided.operation.clear();
+                decided.erasable.clear();
                 decided.quotes.clear();
+                decided.sources.clear();
             }
             Stage::Written => self.drop_terms(&mut decided)?,
             Stage::Rejected | Stage::Withdrawn | Stage::Erased => {}

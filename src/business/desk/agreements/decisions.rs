@@ -26,7 +26,7 @@ impl Desk {
         id: Digest,
         digest: Digest,
     ) -> Result<Decided, Problem> {
-        // Signing would put the title on the ledger for good.
+        // Signing would put an erased value on the ledger for good.
         self.await_erasures_in(&id).await?;
 
         let _turn = self.lock_case(&id).await;

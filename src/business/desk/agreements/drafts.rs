@@ -120,6 +120,7 @@ impl Desk {
             erasable: Vec::new(),
             is_purged: false,
             quotes: BTreeSet::new(),
+            sources: Vec::new(),
         };
         Box::pin(self.watch_erasable(&mut draft, rulebook)).await?;
         self.submit_draft(caller, draft, rulebook).await
@@ -165,8 +166,8 @@ impl Desk {
 
             let typed = self.typed_in(&draft)?;
             let found = Box::pin(self.find_quotes(&typed)).await?;
-            let quotes = typed.quotes_among(&found, slice::from_ref(author.grant()), rulebook);
-            draft.quotes.extend(quotes);
+            let authors = slice::from_ref(author.grant());
+            self.note_quotes(&mut draft, &found, authors, rulebook)?;
 
             self.require_unsent(&draft).await?;
             self.confirm(author)?;

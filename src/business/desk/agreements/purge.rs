@@ -6,8 +6,8 @@
 //! another.
 //!
 //! A draft for other records can quote an erased value too (`crate::quotes`). It loses such a
-//! title, and can still be approved. Its terms are those records' own data, so they go only when
-//! the draft has ended.
+//! title, and can still be approved. If its terms have the quote, it ends. A partner's ordinary edit
+//! must not do that, so the desk first checks that the last record with the quote has been erased.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,11 +16,12 @@ use consortium_crypto::Digest;
 use consortium_records::{Operation, Proposal, Transaction};
 use tokio::time::sleep;
 
-use super::case::{Draft, Stage};
+use super::case::{Draft, ERASED, Source, Stage};
 use crate::api::Ending;
+use crate::config::Grant;
 use crate::desk::Desk;
 use crate::problem::Problem;
-use crate::quotes::{Quotes, Terms};
+use crate::quotes::{Found, Terms};
 use crate::spaces::ActiveRulebook;
 use crate::store::Shelf;
 use crate::writes::plan::{encode, proposed_terms};
@@ -73,7 +74,7 @@ impl Desk {
 
     async fn purge_if_erased(&self, id: Digest) -> Result<(), Problem> {
         let _turn = self.lock_case(&id).await;
-        let Some(mut draft) = self.draft(&id)? else {
+        let Some(draft) = self.draft(&id)? else {
             return Ok(());
         };
 
@@ -88,10 +89,17 @@ impl Desk {
         if case.opened.is_ok() {
             return Ok(());
         }
+        Box::pin(self.purge(draft, &rulebook)).await
+    }
+
+    /// Deletes the terms of the locked `draft`, and ends it if it is undecided.
+    async fn purge(&self, mut draft: Draft, rulebook: &ActiveRulebook) -> Result<(), Problem> {
+        let mut case = self.case_of_draft(draft.clone(), rulebook)?;
+        case.opened = Err(ERASED.to_owned());
 
         // A signed draft must keep its bytes until its result is known, which also drops its terms.
         if self.is_on_its_way(&draft).await? {
-            Box::pin(self.send_draft(draft, &[], None, &rulebook)).await?;
+            Box::pin(self.send_draft(draft, &[], None, rulebook)).await?;
             return Ok(());
         }
         if matches!(draft.stage, Stage::Sending { .. }) {
@@ -109,16 +117,13 @@ impl Desk {
         self.require_unsent(&draft).await?;
         draft.stage = Stage::Erased;
         self.save_draft(&draft).await?;
-        self.note_ending(&case, Ending::Erased, None, &rulebook)
+        self.note_ending(&case, Ending::Erased, None, rulebook)
             .await
     }
 
-    /// Waits until the draft `id`, if there is one, has no title that quotes an erased value.
+    /// Waits until the draft `id`, if there is one, quotes no erased value.
     pub(super) async fn await_erasures_in(&self, id: &Digest) -> Result<(), Problem> {
-        if self
-            .draft(id)?
-            .is_some_and(|draft| !draft.quotes.is_empty())
-        {
+        if self.draft(id)?.is_some_and(|draft| draft.has_quotes()) {
             Box::pin(self.await_erasures()).await?;
         }
         Ok(())
@@ -126,7 +131,7 @@ impl Desk {
 
     /// Like [`Desk::await_erasures_in`], for all drafts. The copy must be current.
     pub(crate) async fn await_erasures_in_drafts(&self) -> Result<(), Problem> {
-        let has_quotes = |(_, draft): &(Digest, Draft)| !draft.quotes.is_empty();
+        let has_quotes = |(_, draft): &(Digest, Draft)| draft.has_quotes();
         if !self.has_checked_erasures() && self.all_drafts()?.iter().any(has_quotes) {
             Box::pin(self.await_erasures()).await?;
         }
@@ -140,14 +145,7 @@ impl Desk {
         }
 
         let mut typed = Terms::of(&self.title_of(draft)?);
-        let terms = proposed_terms(&draft.proposal()?);
-        for (_, value) in &terms.transaction.changes {
-            typed.add_values(value.as_deref().unwrap_or_default());
-        }
-        for set in &terms.sets {
-            typed.add_values(set.fields.as_bytes());
-            typed.add_values(set.expected.as_bytes());
-        }
+        typed.merge(typed_in_terms(draft)?);
         Ok(typed)
     }
 
@@ -159,12 +157,39 @@ impl Desk {
         }
     }
 
-    /// Adds the `new` quotes to the draft `id`, and deletes the text whose quotes are not `found`.
+    /// Notes those of the `found` quotes that `draft` has, and that its `authors` may read.
+    pub(super) fn note_quotes(
+        &self,
+        draft: &mut Draft,
+        found: &Found,
+        authors: &[Grant],
+        rulebook: &ActiveRulebook,
+    ) -> Result<(), Problem> {
+        let title = Terms::of(&self.title_of(draft)?);
+        let in_title = title.quotes_among(found, authors, rulebook);
+        draft.quotes.extend(in_title);
+        draft.quotes.retain(|quote| title.has(quote));
+
+        let mut unnoted = typed_in_terms(draft)?.quotes_among(found, authors, rulebook);
+        for source in &mut draft.sources {
+            unnoted.remove(&source.quote);
+            if let Some(record) = found.get(&source.quote) {
+                source.record.clone_from(record);
+            }
+        }
+        for quote in unnoted {
+            let record = found[&quote].clone();
+            draft.sources.push(Source { quote, record });
+        }
+        Ok(())
+    }
+
+    /// Notes the new quotes of the draft `id`, and deletes the text whose quotes are not `found`.
     pub(crate) async fn review_draft(
         &self,
         id: &Digest,
-        new: Quotes,
-        found: &Quotes,
+        found: &Found,
+        authors: &[Grant],
         rulebook: &ActiveRulebook,
     ) -> Result<(), Problem> {
         let _turn = self.lock_case(id).await;
@@ -177,24 +202,26 @@ impl Desk {
         }
 
         let mut draft = old.clone();
-        let has_lost = |typed: Terms| old.quotes.difference(found).any(|quote| typed.has(quote));
-        let has_ended = !self.case_of_draft(old.clone(), rulebook)?.is_undecided();
-        if has_lost(Terms::of(&self.title_of(&old)?)) {
+        if old.quotes.iter().any(|quote| !found.contains_key(quote)) {
             self.remove_noted_title(id).await?;
             let proposal = old.proposal()?;
             let terms = proposed_terms(&proposal);
             let untitled = Proposal::of_terms(proposal.parties, proposal.seconds, terms);
             draft.operation = hex::encode(encode(&Operation::Propose(untitled))?);
         }
-        if has_ended && has_lost(self.typed_in(&draft)?) {
-            self.drop_terms(&mut draft)?;
+        self.note_quotes(&mut draft, found, authors, rulebook)?;
+        if draft.quotes != old.quotes || draft.sources != old.sources {
+            self.save_draft(&draft).await?;
         }
 
-        let typed = self.typed_in(&draft)?;
-        draft.quotes.extend(new);
-        draft.quotes.retain(|quote| typed.has(quote));
-        if draft.operation != old.operation || draft.quotes != old.quotes {
-            self.save_draft(&draft).await?;
+        let mut last_records = Vec::new();
+        for source in &draft.sources {
+            if !found.contains_key(&source.quote) && !last_records.contains(&source.record) {
+                last_records.push(source.record.clone());
+            }
+        }
+        if Box::pin(self.may_any_be_erased(&last_records, rulebook)).await? {
+            Box::pin(self.purge(draft, rulebook)).await?;
         }
         Ok(())
     }
@@ -218,7 +245,21 @@ impl Desk {
         let proposal = Proposal::new(old.parties, old.seconds, stub);
         draft.operation = hex::encode(encode(&Operation::Propose(proposal))?);
         draft.erasable.clear();
+        draft.sources.clear();
         draft.is_purged = true;
         Ok(())
     }
+}
+
+fn typed_in_terms(draft: &Draft) -> Result<Terms, Problem> {
+    let mut typed = Terms::default();
+    let terms = proposed_terms(&draft.proposal()?);
+    for (_, value) in &terms.transaction.changes {
+        typed.add_values(value.as_deref().unwrap_or_default());
+    }
+    for set in &terms.sets {
+        typed.add_values(set.fields.as_bytes());
+        typed.add_values(set.expected.as_bytes());
+    }
+    Ok(typed)
 }

@@ -112,6 +112,7 @@ impl Desk {
         id: Digest,
         index: usize,
     ) -> Result<Document, Problem> {
+        self.await_erasures_in(&id).await?;
         let case = self.case(caller, id).await?;
         let terms = self.terms(&case, &self.mirror.rulebook()).await?;
         let found = terms.documents.into_iter().nth(index);

@@ -62,7 +62,7 @@ pub(crate) enum AgreementState {
 }
 
 /// Why an agreement or a draft has ended. The state `rejected` covers `withdrawn` too, and
-/// `erased`, which ends a draft when one of its records may have been erased.
+/// `erased`, which ends a draft when data in it may have been erased.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ending {

@@ -74,7 +74,7 @@ function standing(it) {
       if (it.parties.length === 0) return "It was approved, and the changes took effect.";
       return "All parties have accepted, and the changes took effect.";
     case "rejected": {
-      if (it.ending === "erased") return "Its record may have been erased, so make a new draft.";
+      if (it.ending === "erased") return "Data in it may have been erased, so make a new draft.";
       const by = it.closed_by && [" by ", signer(it.closed_by)];
       return el("span", {}, `It was ${it.ending}`, by, ", so nothing changed.");
     }
