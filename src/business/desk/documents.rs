@@ -36,7 +36,7 @@ impl Desk {
         name: &str,
         file: &[u8],
     ) -> Result<api::Document, Problem> {
-        let rulebook = self.rulebook_with(space).await?;
+        let rulebook = self.current_rulebook().await?;
         let space = caller.view(Right::Write, &rulebook, space)?.space();
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
             return Err(Code::Invalid.because(format!(
@@ -67,7 +67,7 @@ impl Desk {
         name: Option<String>,
         version: Option<u64>,
     ) -> Result<Document, Problem> {
-        let rulebook = self.rulebook_with(space).await?;
+        let rulebook = self.current_rulebook().await?;
         let view = caller.view(Right::Read, &rulebook, space)?;
         let key = whole_key(view.space(), key);
 

@@ -32,7 +32,7 @@ impl Desk {
         space: &str,
         key: &str,
     ) -> Result<api::Record, Problem> {
-        let rulebook = self.rulebook_with(space).await?;
+        let rulebook = self.current_rulebook().await?;
         let view = caller.view(Right::Read, &rulebook, space)?;
         let key = whole_key(view.space(), key);
 
@@ -98,7 +98,7 @@ impl Desk {
         key: &str,
         from: Option<u64>,
     ) -> Result<api::History, Problem> {
-        let rulebook = self.rulebook_with(space).await?;
+        let rulebook = self.current_rulebook().await?;
         let view = caller.view(Right::Read, &rulebook, space)?;
 
         let key = whole_key(view.space(), key);
@@ -171,7 +171,7 @@ impl Desk {
         key: &str,
         neighbours: Neighbours,
     ) -> Result<String, Problem> {
-        let rulebook = self.rulebook_with(space).await?;
+        let rulebook = self.current_rulebook().await?;
         let space = caller.view(Right::Prove, &rulebook, space)?.space();
         let key = whole_key(space, key);
 

@@ -1,8 +1,8 @@
 //! A desk's answer is current and complete, or else it is an error or has another form.
 
 use std::fs;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
 use reqwest::Method;
@@ -32,6 +32,10 @@ fields.price = { type = "integer", readers = ["seller"] }
 [spaces.visits]
 owner = "alice"
 fields = { host = "member", guest = { type = "text", erasable = true, readers = ["host"] } }
+
+[spaces.notes]
+owner = "alice"
+fields.text = "text"
 "#;
 
 const VIEWS: &str = "/v1/spaces/visits/saved/views";
@@ -59,9 +63,14 @@ async fn status_of(caller: &Caller, path: &str) -> u16 {
 async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
     let world = &World::with_rulebook(RULEBOOK);
     let is_cut_off = Arc::new(AtomicBool::new(false));
+    let events = Arc::new(Mutex::new(()));
     let fronts = world.member_urls().map(|url| {
         let is_cut_off = Arc::clone(&is_cut_off);
-        let tell = move |_: &str, line: &str| {
+        let events = Arc::clone(&events);
+        let tell = move |path: &str, line: &str| {
+            if path.starts_with("/v1/events") {
+                drop(events.lock());
+            }
             if is_cut_off.load(Ordering::Relaxed) {
                 return "{}".to_owned();
             }
@@ -84,6 +93,7 @@ async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
     a_competitors_values_are_neither_zero_nor_empty(world, erp).await;
     an_erased_value_leaves_the_saved_views(world, erp).await;
     an_erased_value_leaves_what_was_typed_in_other_spaces(world, &desk, erp).await;
+    a_moved_space_is_read_at_its_new_prefix(world, &events, erp).await;
 
     // The desk has looked for erased people when it started.
     let returner = desk.person("Leaver --group readers").await;
@@ -116,6 +126,21 @@ async fn no_answer_passes_off_a_breach_a_gap_or_an_old_state_as_the_truth() {
         old["known_totals"]["total"],
         json!({"known": "1000", "lacks": "not_current"})
     );
+}
+
+/// The desk's copy gets no events while `events` is locked.
+async fn a_moved_space_is_read_at_its_new_prefix(world: &World, events: &Mutex<()>, erp: &Caller) {
+    let note = put("notes", "1", 0, json!({"text": "old"}));
+    erp.write(&[note]).await.unwrap();
+
+    let moved = RULEBOOK.replace("[spaces.notes]", "[spaces.memos]\nprefix = 'notes/'")
+        + "[spaces.notes]\nprefix = 'new/'\nowner = 'alice'\nfields.text = 'text'\n";
+    {
+        let _lag = events.lock().unwrap();
+        world.revise(&moved);
+    }
+    let record = erp.get("/v1/spaces/notes/record?key=1").await.unwrap();
+    assert_eq!(record["state"], "absent", "{record}");
 }
 
 async fn a_breach_gives_no_value_until_it_is_corrected(world: &World, erp: &Caller, site: &Caller) {

@@ -241,15 +241,22 @@ pub(crate) fn may(
 }
 
 impl Desk {
-    /// Returns the agreement or the draft `id`, if the caller may see all fields of its spaces.
-    pub(crate) async fn case(&self, caller: &Caller, id: Digest) -> Result<Case, Problem> {
+    /// Returns the agreement or the draft `id`, if the caller may see all fields of its spaces, and
+    /// the rulebook in effect.
+    pub(crate) async fn case(
+        &self,
+        caller: &Caller,
+        id: Digest,
+    ) -> Result<(Case, Arc<ActiveRulebook>), Problem> {
         // A copy that lags could miss the erasure of a value that the terms contain.
         self.current().await?;
         let rulebook = self.mirror.rulebook();
         let found = self.load(id, &rulebook).await?;
         let readable = found.filter(|case| may(caller, Right::ReadWhole, &rulebook, &case.spaces));
-        readable
-            .ok_or_else(|| Code::NotFound.because("there is no such agreement that you may read"))
+        let Some(case) = readable else {
+            return Err(Code::NotFound.because("there is no such agreement that you may read"));
+        };
+        Ok((case, rulebook))
     }
 
     pub(crate) async fn load(

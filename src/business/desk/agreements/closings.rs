@@ -156,7 +156,7 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<ClosingEffect, Problem> {
-        let rulebook = self.mirror.rulebook();
+        let rulebook = self.current_rulebook().await?;
         let closing = self.find_closing(caller, &rulebook, id).await?;
         let effect = Box::pin(effects::of_closing(&self.ledger, &closing.prefix)).await?;
 
@@ -181,7 +181,7 @@ impl Desk {
         id: Digest,
     ) -> Result<ClosingDecided, Problem> {
         let _turn = self.lock_case(&id).await;
-        let rulebook = self.mirror.rulebook();
+        let rulebook = self.current_rulebook().await?;
         let closing = self.find_closing(caller, &rulebook, id).await?;
         if let Some(reason) = self.why_unfinished(&closing, &rulebook).await? {
             return Err(Code::Rule.because(reason));
@@ -204,7 +204,7 @@ impl Desk {
         caller: &Caller,
         id: Digest,
     ) -> Result<ClosingDecided, Problem> {
-        let rulebook = self.mirror.rulebook();
+        let rulebook = self.current_rulebook().await?;
         let closing = self.find_closing(caller, &rulebook, id).await?;
         if closing.expires_us.is_none() {
             return Err(Code::Closed.because("the members have voted for this closing"));

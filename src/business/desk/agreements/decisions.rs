@@ -30,8 +30,7 @@ impl Desk {
         self.await_erasures_in(&id).await?;
 
         let _turn = self.lock_case(&id).await;
-        let rulebook = self.mirror.rulebook();
-        let case = self.case(caller, id).await?;
+        let (case, rulebook) = self.case(caller, id).await?;
         let needed = self.approvers_needed(&case, &rulebook).await?;
         if !may_approve(caller, &rulebook, &case.spaces, needed) {
             return Err(Code::Forbidden.because("you may not approve this agreement"));
@@ -58,7 +57,7 @@ impl Desk {
         match Box::pin(approval).await.map_err(Problem::from) {
             // An attempt before a crash, or at another desk, may have arrived meanwhile.
             Err(problem) if case.draft.is_none() && !problem.code.is_inconclusive() => {
-                let case = self.case(caller, id).await?;
+                let (case, _) = self.case(caller, id).await?;
                 self.acceptance_of(&case).ok_or(problem)
             }
             outcome => outcome,
@@ -79,8 +78,7 @@ impl Desk {
         digest: Digest,
     ) -> Result<Decided, Problem> {
         let _turn = self.lock_case(&id).await;
-        let rulebook = self.mirror.rulebook();
-        let case = self.case(caller, id).await?;
+        let (case, rulebook) = self.case(caller, id).await?;
         if !self.may_reject(caller, &rulebook, &case) {
             return Err(Code::Forbidden.because("you may not reject this agreement"));
         }
@@ -118,7 +116,8 @@ impl Desk {
             None => {
                 if let Err(problem) = self.sign_answer(&Operation::Reject(id), &rulebook).await {
                     // Somebody else may have rejected it meanwhile.
-                    if self.case(caller, id).await?.state() == State::Rejected {
+                    let (case, _) = self.case(caller, id).await?;
+                    if case.state() == State::Rejected {
                         return Ok(decided(id, State::Rejected, 0));
                     }
                     return Err(problem);

@@ -28,8 +28,7 @@ impl Desk {
         id: Digest,
     ) -> Result<api::Agreement, Problem> {
         self.await_erasures_in(&id).await?;
-        let rulebook = self.mirror.rulebook();
-        let case = self.case(caller, id).await?;
+        let (case, rulebook) = self.case(caller, id).await?;
         let agreement = &case.sealed;
         let terms = self.terms(&case, &rulebook).await?;
         let needed = self.approvers_needed(&case, &rulebook).await?;
@@ -113,8 +112,8 @@ impl Desk {
         index: usize,
     ) -> Result<Document, Problem> {
         self.await_erasures_in(&id).await?;
-        let case = self.case(caller, id).await?;
-        let terms = self.terms(&case, &self.mirror.rulebook()).await?;
+        let (case, rulebook) = self.case(caller, id).await?;
+        let terms = self.terms(&case, &rulebook).await?;
         let found = terms.documents.into_iter().nth(index);
         found.ok_or_else(|| Code::NotFound.because("the agreement has no such document"))
     }

@@ -58,7 +58,7 @@ pub(super) async fn receive(
     body: Body,
     bytes_max: usize,
 ) -> Result<(Bytes, Permit), Problem> {
-    let rulebook = call.desk.rulebook_with(&call.space).await?;
+    let rulebook = call.desk.current_rulebook().await?;
     call.caller.view(Right::Write, &rulebook, &call.space)?;
 
     // The envelope of a form would be taken for a part of the file.

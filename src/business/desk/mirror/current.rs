@@ -7,12 +7,13 @@
 //! Invariants:
 //! - An answer from the copy includes every write that had finished when its request arrived.
 //!   Enforced by `Current`, which only this module creates.
-//! - A request never shares a read that began before it arrived. Enforced by `confirmed_sequence`.
+//! - A request never shares a read that began before it arrived. Enforced by `confirmed_state`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consortium_client::Client;
 use consortium_records::Query;
 use tokio::sync::Mutex;
@@ -37,16 +38,24 @@ pub(crate) struct Current {
     deadline: Instant,
 }
 
+/// What the copy is compared with.
+#[derive(Clone)]
+struct State {
+    /// The number of transactions in it.
+    sequence: u64,
+    rulebook_text: Bytes,
+}
+
 #[derive(Default)]
 pub(super) struct SharedReads {
     begun_count: AtomicU64,
     /// The number and the result of the last read that has ended. The next read holds the lock.
-    latest: Mutex<Option<(u64, Result<u64, Problem>)>>,
+    latest: Mutex<Option<(u64, Result<State, Problem>)>>,
 }
 
 impl SharedReads {
-    /// Returns the number of transactions in a state that was current during this call.
-    async fn confirmed_sequence(&self, client: &Client) -> Result<u64, Problem> {
+    /// Returns a state that was current during this call.
+    async fn confirmed_state(&self, client: &Client) -> Result<State, Problem> {
         let earlier_count = self.begun_count.load(Ordering::SeqCst);
         let mut latest = self.latest.lock().await;
         if let Some((number, result)) = &*latest
@@ -57,7 +66,10 @@ impl SharedReads {
 
         let number = self.begun_count.fetch_add(1, Ordering::SeqCst) + 1;
         let page = Box::pin(client.query(Query::rulebook())).await;
-        let result = page.map(|page| page.sequence).map_err(Problem::of_read);
+        let result = page.map_err(Problem::of_read).map(|page| State {
+            sequence: page.sequence,
+            rulebook_text: text_in(page).unwrap_or_default(),
+        });
         *latest = Some((number, result.clone()));
         result
     }
@@ -99,9 +111,8 @@ impl Desk {
 
     /// Returns the rulebook in effect. It waits for the copy only if that has another one.
     pub(crate) async fn current_rulebook(&self) -> Result<Arc<ActiveRulebook>, Problem> {
-        let page = Box::pin(self.client.query(Query::rulebook())).await;
-        let text = text_in(page.map_err(Problem::of_read)?).unwrap_or_default();
-        if text != self.mirror.rulebook().text {
+        let state = self.state_by(Instant::now() + WAIT).await?;
+        if state.rulebook_text != self.mirror.rulebook().text {
             self.current().await?;
         }
         Ok(self.mirror.rulebook())
@@ -121,24 +132,19 @@ impl Desk {
         Ok((current.text != used.text).then_some(current))
     }
 
-    /// Returns the last known rulebook if it has the space `name`, and otherwise the current one.
-    pub(crate) async fn rulebook_with(&self, name: &str) -> Result<Arc<ActiveRulebook>, Problem> {
-        let rulebook = self.mirror.rulebook();
-        if rulebook.named(name).is_some() {
-            return Ok(rulebook);
-        }
-        self.current_rulebook().await
-    }
-
-    async fn current_within(&self, wait: Duration) -> Result<Current, Problem> {
-        let deadline = Instant::now() + wait;
-        let read = self.mirror.shared_reads.confirmed_sequence(&self.client);
-        let Ok(read) = timeout_at(deadline, read).await else {
+    async fn state_by(&self, deadline: Instant) -> Result<State, Problem> {
+        let read = self.mirror.shared_reads.confirmed_state(&self.client);
+        let Ok(state) = timeout_at(deadline, read).await else {
             return Err(not_current(
                 "too few members confirm that the desk is current",
             ));
         };
-        let sequence = read?;
+        state
+    }
+
+    async fn current_within(&self, wait: Duration) -> Result<Current, Problem> {
+        let deadline = Instant::now() + wait;
+        let sequence = self.state_by(deadline).await?.sequence;
 
         let arrival = self.mirror.until(|copy| copy.next_sequence >= sequence);
         if timeout_at(deadline, arrival).await.is_err() {
