@@ -28,6 +28,7 @@ fields.sender = { type = "founders", fixed = true }
 fields.carrier = { type = "member", fixed = true }
 fields.received = "boolean"
 fields.price = { type = "integer", readers = ["sender", "carrier"] }
+fields.driver = { type = "text", optional = true, erasable = true, readers = ["sender", "carrier"] }
 rules."the carrier signs" = '!received || signed(carrier)'
 actions.sign = { by = ["carrier"], when = "!received", sets = { received = true } }
 
@@ -250,8 +251,14 @@ fn a_partner_changes_its_sponsor(world: &World) {
     let sign = "submit set receipts/h01 received:=true --as h01";
     let propose = "agreement propose --as h01 --with alice set receipts/h01 received:=true";
     let offer = world.run("h01", propose);
+    let trip = r#"{"sender":"alice","carrier":"h01","received":false,"price":1,"driver":"Ada"}"#;
+    world.run("alice", &format!("submit put receipts/2 {trip} --as alice"));
     world.run("bob", "member suspend h01 --dir ledger/bob");
     world.fails("h01", sign, "no_sponsor");
+
+    // It cannot erase either, but learns who can.
+    world.fails("h01", "forget receipts/2 --as h01", "no_sponsor: --vote");
+    world.run("alice", "forget receipts/2 --as alice");
 
     // A suspension must not hold the partner to its offer.
     world.run(

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use consortium_business_procedures::documents::{erase, fields};
 use consortium_client::entries::{Content, Error};
 use consortium_crypto::sha256;
+use consortium_membership::register::Refusal;
 use consortium_records::Update;
 use consortium_rulebook::Space;
 use consortium_sheets::Json;
@@ -31,6 +32,9 @@ const OWNER_ERASES: &str = "A document is not erased, because only the owner of 
     that, with `consortium file erase KEY`.";
 const VALUE_STAYS: &str = "A value is not erased, because it was written before its field became \
     erasable.";
+const OTHER_ERASERS: &str = "no member sponsors this company, so it cannot erase. For private \
+    fields, ask another of their readers. Any member can also put an erasure to a ballot with \
+    `consortium forget KEY --vote`";
 
 impl Desk {
     /// Fails unless `caller` may erase in `space`. Nobody can undo an erasure, so it needs both the
@@ -128,6 +132,11 @@ impl Desk {
             // Only the values say where the pieces of their documents are.
             let documents = Box::pin(erase::erasable_in(&self.entries, &key, parts.as_ref())).await;
             let written = self.entries.forget(&key).await;
+            if let Err(Error::Rejected { code, .. }) = &written
+                && *code == Refusal::NoSponsor.code()
+            {
+                return Err(Code::Rejected.because(OTHER_ERASERS));
+            }
             written.map_err(|error| rejection::of_error(error, &Update::default(), &rulebook))?;
 
             let kept = Box::pin(erase::after_forget(

@@ -23,6 +23,9 @@ use crate::shared::writer::Writer;
 const ERASING: &str = "note: running members erase the values now, and offline members erase \
                        them when they return. Archived copies are erased by the next `consortium \
                        archive`";
+const OTHER_ERASERS: &str = "for private fields, ask another of their readers to run this command. \
+                             Any member can also put an erasure to a ballot with `forget --vote`, \
+                             or sponsor this company with `member sponsor`";
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
@@ -46,6 +49,16 @@ pub(crate) struct ForgetArgs {
 }
 
 pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
+    let mut outcome = Box::pin(erase_key(common, args)).await;
+    if let Err(failure) = &mut outcome
+        && *failure.name == ErrorName::NoSponsor
+    {
+        failure.next = OTHER_ERASERS.into();
+    }
+    outcome
+}
+
+async fn erase_key(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
     let key = key_of(&args.key, args.hex)?;
     let targets = Targets::find(common)?;
 
