@@ -316,7 +316,7 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
     let at = |member: &str, line: &str| format!("{line} --dir ledger/{member}");
     let run = |member: &str, line: &str| place.json(&at(member, line));
 
-    let rulebook = "edition = 2\n[spaces.bills]\nowner = 'alice'\nwriters = ['bob']\n\
+    let rulebook = "edition = 2\n[spaces.bills]\nowner = 'alice'\nwriters = ['alice', 'bob']\n\
                     key = '{order}/{number}'\nfields = { order = 'text', number = 'integer' }\n";
     place.write("rulebook.toml", rulebook);
     for member in ["alice", "bob"] {
@@ -333,12 +333,50 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
         place.says(&close, 1, "closing_unsafe: bills/HQ/2026/01/1");
     }
 
-    // One whole order needs no option, and neither does a consent.
+    // One whole order needs no option. Otherwise the last consent lets the jobs go ahead.
     let request = run("alice", "space close bills/HQ/2027/01/");
     assert_eq!(request["awaited"], json!(["bob"]));
     run("alice", "space close bills/HQ/2026/ --include-nested");
-    let frozen = run("bob", "space close bills/HQ/2026/");
+    let consent = at("bob", "space close bills/HQ/2026/");
+    place.says(&consent, 1, "closing_unsafe: bills/HQ/2026/01/1");
+    let frozen = run("bob", "space close bills/HQ/2026/ --include-nested");
     assert_eq!(frozen["phase"], "copying");
+
+    let until_closed = |prefix: &str| {
+        place.until("a closed prefix", || {
+            for member in ["alice", "bob"] {
+                place.done(&at(member, &format!("archive {member}-books")));
+            }
+            let shown = run("alice", "space show");
+            let mut closings = shown["closings"].as_array()?.iter();
+            let closing = closings.find(|closing| closing["prefix"] == prefix)?;
+            (closing["phase"] == "closed").then_some(())
+        });
+    };
+    until_closed("bills/HQ/2026/");
+
+    // The operation itself freezes a nested record, as the command does with one that arrives just
+    // after its check. No job then confirms the closing before a person has.
+    let bill = json!({"order": "EU/1", "number": 1});
+    run(
+        "alice",
+        &format!("submit put bills/EU/1/1 {bill} --as alice"),
+    );
+    let close = json!({"close": {"prefix": "bills/EU/"}});
+    run("alice", &format!("submit {close} --as alice"));
+    for member in ["alice", "bob"] {
+        place.until("a warning", || {
+            place.done(&at(member, &format!("archive {member}-books")));
+            let status = place.run(&at(member, "status --check"));
+            let status = String::from_utf8_lossy(&status.stdout);
+            status.contains("stopped at a nested record").then_some(())
+        });
+    }
+
+    let copy = at("alice", "space close bills/EU/ --archive alice-books");
+    place.says(&copy, 1, "closing_unsafe: bills/EU/1/1");
+    run("alice", "space close bills/EU/ --include-nested");
+    until_closed("bills/EU/");
 }
 
 #[test]

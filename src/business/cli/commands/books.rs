@@ -320,6 +320,7 @@ fn headline(kind: Kind) -> &'static str {
         Kind::OtherChain => "another ledger's copy of a closed book still has a forgotten value",
         Kind::NotDiscarded => "the book of a cancelled closing cannot be discarded",
         Kind::Unfinished => "a closing has stopped at a record that is not finished",
+        Kind::Nested => "a closing has stopped at a nested record, which a person must confirm",
         Kind::NotSubmitted => "an operation for a closing cannot be submitted",
         Kind::NoLedger => "the closings cannot be read from the member",
         Kind::Files => "a file about the closed books cannot be used",
@@ -411,6 +412,10 @@ fn advice(kind: Kind) -> &'static str {
              protected key needs CONSORTIUM_KEY_COMMAND"
         }
         Kind::Unfinished => "Ask the owner to run `consortium space close PREFIX --cancel`",
+        Kind::Nested => {
+            "If the owner means all records under the prefix, run `consortium space close PREFIX \
+             --include-nested`. Otherwise have the closing cancelled with --cancel"
+        }
         Kind::NoLedger => "Check the member with `consortium status --check`",
         Kind::Files => "Check books.json and the directory `databases` in the member's directory",
     }

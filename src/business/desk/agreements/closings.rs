@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consortium_api::NamedMember;
 use consortium_blocks::time;
-use consortium_business_procedures::closing::{can_be_in_breach, in_breach, is_voted, unfinished};
+use consortium_business_procedures::closing::{
+    can_be_in_breach, in_breach, is_voted, nested, unfinished,
+};
 use consortium_business_procedures::effects;
 use consortium_business_procedures::pending::{self, Matter};
 use consortium_committee::MemberId;
@@ -44,6 +46,7 @@ struct Waiting {
     contents: Digest,
     /// A closing that the members have voted for does not expire, and cannot be declined.
     expires_us: Option<u64>,
+    is_confirmed: bool,
 }
 
 impl Waiting {
@@ -55,6 +58,7 @@ impl Waiting {
                 prefix: request.prefix.clone(),
                 asked_by: request.requested_by.clone(),
                 expires_us: Some(request.expires_us),
+                is_confirmed: false,
             });
         }
         let Matter::Closing(closing) = matter else {
@@ -68,6 +72,7 @@ impl Waiting {
             prefix: closing.prefix.clone(),
             asked_by: closing.closed_by.clone(),
             expires_us: None,
+            is_confirmed: !closing.confirmations.is_empty(),
         })
     }
 
@@ -171,7 +176,7 @@ impl Desk {
             reading_spaces,
             agreements: effect.agreements.len(),
             is_complete: effect.gaps.is_empty(),
-            obstacle: self.why_unfinished(&closing, &rulebook).await?,
+            obstacle: self.find_obstacle(&closing, &rulebook).await?,
         })
     }
 
@@ -183,7 +188,7 @@ impl Desk {
         let _turn = self.lock_case(&id).await;
         let rulebook = self.current_rulebook().await?;
         let closing = self.find_closing(caller, &rulebook, id).await?;
-        if let Some(reason) = self.why_unfinished(&closing, &rulebook).await? {
+        if let Some(reason) = self.find_obstacle(&closing, &rulebook).await? {
             return Err(Code::Rule.because(reason));
         }
 
@@ -232,17 +237,25 @@ impl Desk {
         Ok(())
     }
 
-    async fn why_unfinished(
+    async fn find_obstacle(
         &self,
         closing: &Waiting,
         rulebook: &ActiveRulebook,
     ) -> Result<Option<String>, Problem> {
-        if is_voted(&closing.asked_by) {
+        if closing.is_confirmed {
             return Ok(None);
         }
 
+        // After a vote, a consent is a confirmation, and the first one releases nested records.
         let rulebook = rulebook.parsed.as_ref();
         let prefix = &closing.prefix;
+        if is_voted(&closing.asked_by) {
+            let found = Box::pin(nested(&self.ledger, rulebook, prefix)).await;
+            let found = found.map_err(|error| Code::NotCurrent.because(error))?;
+            let advice = "an operator must confirm that with `space close --include-nested`";
+            return Ok(found.map(|record| format!("{record}, and {advice}")));
+        }
+
         let mut found = Box::pin(unfinished(&self.ledger, rulebook, prefix)).await;
         if matches!(found, Ok(None)) && can_be_in_breach(rulebook, prefix) {
             found = Box::pin(in_breach(&self.entries, prefix)).await;

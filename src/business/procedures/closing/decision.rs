@@ -1,5 +1,7 @@
 //! Decides the next step of a closing, without I/O.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -40,6 +42,8 @@ pub struct State {
     /// Whether the prefix could also cover longer names, as `2026/1` does `2026/10`.
     pub(super) ends_inside_segment: bool,
     pub(super) nested: Option<Nested>,
+    /// The members that can confirm a closing. They are read only if there is a nested record.
+    pub(super) voters: BTreeSet<String>,
 }
 
 /// A ballot that closes the prefix if it passes.
@@ -145,20 +149,26 @@ impl State {
         Some(location_of(self.location.as_ref()?, &member.name))
     }
 
-    /// Returns whether `member` has something to confirm. Without a copy, it only consents to a
-    /// closing for which no writer was asked, so that its job goes ahead.
+    /// Returns whether `member` has something to confirm. Without a copy, it only lets the jobs go
+    /// ahead, if no writer was asked for the closing or it has nested records.
     fn must_confirm(&self, closing: &Closing, member: &Member) -> bool {
         let mut confirmations = closing.confirmations.iter();
         let earlier = confirmations.find(|confirmation| confirmation.member == member.name);
+        let confirms_nested =
+            self.unconfirmed_nested().is_some() && self.voters.contains(&member.name);
         match self.location_for(member) {
             Some(location) => earlier.is_none_or(|earlier| earlier.location != Some(location)),
-            None => earlier.is_none() && is_voted(&closing.closed_by),
+            None => confirms_nested || (earlier.is_none() && is_voted(&closing.closed_by)),
         }
     }
 
     /// Returns whether the run is about to ask for the closing, or to agree to it for a member that
     /// has not done so before. Once dropping has begun, an agreement changes nothing.
     fn is_about_to_consent(&self) -> bool {
+        if self.unconfirmed_nested().is_some() {
+            return true;
+        }
+
         let mut members = self.options.members.iter();
         if let Some(closing) = &self.closing {
             let has_agreed = |member: &Member| {
@@ -197,10 +207,15 @@ impl State {
         }
     }
 
-    /// Only the run that begins a closing chooses its prefix.
-    pub(super) fn refuses_nested_records(&self) -> bool {
-        let has_begun = self.closing.is_some() || self.own_request().is_some();
-        !has_begun && !self.options.is_cancellation && !self.options.includes_nested
+    /// Returns whether the run advances a closing that no member has confirmed yet.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        let closing = self.closing.as_ref();
+        !self.options.is_cancellation
+            && closing.is_none_or(|closing| closing.confirmations.is_empty())
+    }
+
+    fn unconfirmed_nested(&self) -> Option<&Nested> {
+        self.nested.as_ref().filter(|_| self.is_unconfirmed())
     }
 
     pub(super) fn needs_finished_records(&self) -> bool {
@@ -237,6 +252,14 @@ pub(super) fn next_step<E>(state: &State, history: &History) -> Result<Next, Err
     }
     check_prefix(state)?;
     check_records_dropped(state)?;
+    if let Some(record) = state.unconfirmed_nested()
+        && !options.includes_nested
+    {
+        return Err(Error::InsideValue {
+            record: record.clone(),
+            has_begun: state.closing.is_some() || state.request.is_some(),
+        });
+    }
     if let Some(unfinished) = &state.unfinished
         && state.needs_finished_records()
     {
@@ -301,9 +324,6 @@ fn check_prefix<E>(state: &State) -> Result<(), Error<E>> {
     }
     if state.ends_inside_segment {
         return Err(Error::InsideSegment { prefix });
-    }
-    if let Some(record) = state.nested.clone() {
-        return Err(Error::InsideValue { prefix, record });
     }
 
     // A vote ends the requests that it overlaps.

@@ -43,7 +43,7 @@ pub enum Error<E> {
     #[error("the prefix ends inside a segment of the keys")]
     InsideSegment { prefix: Bytes },
     #[error("the prefix ends inside the value of a field")]
-    InsideValue { prefix: Bytes, record: Nested },
+    InsideValue { record: Nested, has_begun: bool },
     /// The members have found a record that is not finished, or that an open record needs.
     #[error("{reason}")]
     Needed { reason: String },

@@ -18,6 +18,9 @@
 //! - A run reports the effect before it first asks for the closing or agrees to it, and agrees to
 //!   no record that was written after that. Tested by
 //!   `interrupted_closings_wait_for_the_other_writer_and_can_be_cancelled`.
+//! - A closing with nested records gets its first confirmation only from a run that includes them.
+//!   Nothing is dropped without confirmations, so this holds however the closing has begun. Tested
+//!   by `a_prefix_takes_longer_values_of_a_field_only_on_request`.
 //! - A book goes only to one of the member's own archives. Enforced by `check_own_archive`.
 
 mod anchors;
@@ -57,7 +60,7 @@ pub use self::decision::{OpenBallot, Outcome, State, Step, Wait};
 pub(crate) use self::erase::{Erased, Erasures};
 pub use self::error::{AccessError, Error};
 pub(crate) use self::reader::{each_page, is_dropped, rulebook};
-pub use self::records::{Nested, Unfinished, can_be_in_breach, in_breach, unfinished};
+pub use self::records::{Nested, Unfinished, can_be_in_breach, in_breach, nested, unfinished};
 pub(crate) use self::records::{in_breach_for, writers};
 use crate::effects::Effect;
 use crate::ledger::{Clients, Ledger, empty_operation};
@@ -210,20 +213,26 @@ impl<'a, S: Signers> Close<'a, S> {
         Ok(())
     }
 
-    /// An owner's credential may not cover the rulebook. The members' jobs look for unfinished
-    /// records before they copy.
-    async fn readable_rulebook(&self) -> Result<Option<Arc<Rulebook>>, AccessError> {
-        match rulebook(self.ledger).await {
-            Err(_) if self.state.options.members.is_empty() => Ok(None),
-            rulebook => rulebook,
-        }
-    }
-
     async fn find_nested(&mut self) -> Result<(), AccessError> {
-        if self.state.refuses_nested_records() {
-            let rulebook = self.readable_rulebook().await?;
-            let prefix = &self.state.options.prefix;
-            self.state.nested = records::nested(self.ledger, rulebook.as_deref(), prefix).await?;
+        if !self.state.is_unconfirmed() {
+            return Ok(());
+        }
+
+        let rulebook = rulebook(self.ledger).await?;
+        let found = nested(self.ledger, rulebook.as_deref(), &self.state.options.prefix).await;
+        match found {
+            Ok(found) => self.state.nested = found,
+            Err(error) => {
+                // The jobs may have had the records dropped meanwhile.
+                self.read().await?;
+                if self.state.is_unconfirmed() {
+                    return Err(error);
+                }
+            }
+        }
+
+        if self.state.nested.is_some() {
+            self.state.voters = self.voters().await?;
         }
         Ok(())
     }
@@ -233,7 +242,7 @@ impl<'a, S: Signers> Close<'a, S> {
             return Ok(());
         }
 
-        let rulebook = self.readable_rulebook().await?;
+        let rulebook = rulebook(self.ledger).await?;
         let prefix = &self.state.options.prefix;
         let mut found = unfinished(self.ledger, rulebook.as_deref(), prefix).await;
         if matches!(found, Ok(None)) && can_be_in_breach(rulebook.as_deref(), prefix) {

@@ -1,13 +1,15 @@
 //! Examines all records under a prefix, which the ledger cannot do within one operation.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use bytes::Bytes;
 use consortium_client::entries::Entries;
 use consortium_crypto::SecretKey;
-use consortium_records::{Query, Range};
+use consortium_records::{Query, RULEBOOK, Range};
 use consortium_rulebook::{Rulebook, Space};
 
+use super::reader::first_page;
 use super::{AccessError, each_page};
 use crate::effects::account_of;
 use crate::ledger::{Clients, Ledger};
@@ -58,37 +60,59 @@ pub async fn unfinished(
     }))
 }
 
-/// A record in whose key the prefix of a closing ends within the value of `field`.
+/// A record in whose key the prefix of a closing ends within the value of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nested {
-    pub key: Bytes,
-    pub field: String,
+    key: String,
+    /// It is `None` if the rulebook cannot be parsed, so that the record only may be nested.
+    field: Option<String>,
 }
 
-/// Finds the first such record. The members cannot refuse it, because only the owner knows whether
+impl fmt::Display for Nested {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the prefix also takes {}, ", self.key)?;
+        match &self.field {
+            Some(field) => write!(f, "whose {field} continues after it"),
+            None => write!(f, "whose fields this release cannot read from the rulebook"),
+        }
+    }
+}
+
+/// Finds the first such record. The members cannot refuse it, because only a person knows whether
 /// `prefix` means one value or all that begin with it.
-pub(super) async fn nested(
+pub async fn nested(
     ledger: &Ledger,
     rulebook: Option<&Rulebook>,
     prefix: &Bytes,
 ) -> Result<Option<Nested>, AccessError> {
-    let Some(nesting) = rulebook.and_then(|rulebook| rulebook.nesting(prefix)) else {
+    let nesting = rulebook.and_then(|rulebook| rulebook.nesting(prefix));
+    let is_unparsed = rulebook.is_none() && has_rulebook(ledger).await?;
+    if nesting.is_none() && !is_unparsed {
         return Ok(None);
-    };
+    }
 
+    let is_nested = |key: &[u8]| match &nesting {
+        Some(nesting) => nesting.has(key),
+        None => key.iter().skip(prefix.len()).any(|byte| *byte == b'/'),
+    };
     let mut first_key = None;
     let query = Query::List(Range::of(prefix.clone()), None);
     each_page(ledger, query, |page| {
         for entry in &page.answer.entries {
-            if first_key.is_none() && nesting.has(&entry.key) {
-                first_key = Some(entry.key.clone());
+            if first_key.is_none() && is_nested(&entry.key) {
+                first_key = Some(String::from_utf8_lossy(&entry.key).into_owned());
             }
         }
     })
     .await?;
 
-    let field = nesting.field.to_owned();
+    let field = nesting.map(|nesting| nesting.field.to_owned());
     Ok(first_key.map(|key| Nested { key, field }))
+}
+
+async fn has_rulebook(ledger: &Ledger) -> Result<bool, AccessError> {
+    let page = first_page(ledger, Query::Get(RULEBOOK.into(), None)).await?;
+    Ok(!page.answer.entries.is_empty())
 }
 
 /// Returns whether the records under `prefix` have rules that only their readers can check.

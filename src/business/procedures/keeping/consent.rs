@@ -8,6 +8,7 @@
 //! - A job never consents to records that its company owns or has written. Enforced by `answer` and
 //!   `may_copy`.
 //! - Only a vote makes a job copy a record in breach before it is dropped. Enforced by `may_copy`.
+//! - A job is never the first to confirm a closing with nested records. Enforced by `answer`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -20,8 +21,8 @@ use super::report::{Kind, Problem};
 use super::state::State;
 use super::{Connect, Keeper, Subject};
 use crate::closing::{
-    Contents, can_be_in_breach, in_breach_for, is_dropped, is_voted, open_records, records_of,
-    rulebook, unfinished, writers,
+    Contents, can_be_in_breach, in_breach_for, is_dropped, is_voted, nested, open_records,
+    records_of, rulebook, unfinished, writers,
 };
 use crate::effects::account_of;
 use crate::ledger::Ledger;
@@ -37,6 +38,8 @@ pub(super) enum Question {
         closed_by: Stamp,
         /// Whether the member has confirmed the closing without a copy.
         has_consented: bool,
+        /// Whether any member has confirmed it.
+        is_confirmed: bool,
     },
 }
 
@@ -103,6 +106,7 @@ impl<C: Connect> Keeper<C> {
                     prefix: closing.prefix.clone(),
                     closed_by: closing.closed_by.clone(),
                     has_consented: closing.confirmations.iter().any(|by| by.member == member),
+                    is_confirmed: !closing.confirmations.is_empty(),
                 });
             }
         }
@@ -131,8 +135,13 @@ impl<C: Connect> Keeper<C> {
             Question::Copy {
                 closed_by,
                 has_consented,
+                is_confirmed,
                 ..
             } => {
+                if !is_confirmed {
+                    Box::pin(refuse_nested(ledger, &prefix)).await?;
+                }
+
                 let may_copy = if is_voted(closed_by) {
                     *has_consented || !writers(ledger, &prefix).await?.contains(member)
                 } else {
@@ -171,6 +180,15 @@ impl<C: Connect> Keeper<C> {
             Some(found) => Err(Problem::new(Kind::Unfinished, found)),
             None => Ok(true),
         }
+    }
+}
+
+/// Fails if the frozen `prefix` has nested records, which only a person may confirm.
+async fn refuse_nested(ledger: &Ledger, prefix: &Bytes) -> Result<(), Problem> {
+    let rulebook = rulebook(ledger).await?;
+    match nested(ledger, rulebook.as_deref(), prefix).await? {
+        Some(record) => Err(Problem::new(Kind::Nested, record)),
+        None => Ok(()),
     }
 }
 

@@ -71,6 +71,8 @@ pub enum Kind {
     NotDiscarded,
     /// A closing has a record that is not finished, so the job neither consents nor copies.
     Unfinished,
+    /// A closing has a nested record, and no member has confirmed that it is meant.
+    Nested,
     /// A confirmation, a withdrawal or a block could not be requested.
     NotSubmitted,
     /// The member responds, but the closings cannot be read.

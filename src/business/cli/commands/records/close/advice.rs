@@ -97,16 +97,17 @@ pub(super) fn of_closing(targets: &Targets, error: Error<Failure>) -> Failure {
             ),
             "end the prefix with '/'",
         ),
-        Error::InsideValue { prefix, record } => Failure::refused(
+        Error::InsideValue { record, has_begun } => Failure::refused(
             ErrorName::ClosingUnsafe,
-            format!(
-                "cannot close {}: it would also take {}, whose {} continues after that prefix",
-                subject::of(&prefix),
-                terminal::bytes(&record.key),
-                record.field
-            ),
-            "add --include-nested to close every record under the prefix, or name a longer prefix. \
-             The records of a value such as 'HQ' cannot be closed without those of 'HQ/1'",
+            terminal::line(&record.to_string()),
+            if has_begun {
+                "the closing has begun, but drops nothing yet. Add --include-nested to close every \
+                 record under the prefix, or --cancel to end it"
+            } else {
+                "add --include-nested to close every record under the prefix, or name a longer \
+                 prefix. The records of a value such as 'HQ' cannot be closed without those of \
+                 'HQ/1'"
+            },
         ),
         Error::Needed { reason } => Failure::refused(
             ErrorName::NotFinished,

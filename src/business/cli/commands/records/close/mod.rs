@@ -250,6 +250,20 @@ fn note_next_steps(args: &CloseArgs, outcome: &Outcome) {
         | Outcome::Done(_)
         | Outcome::NothingToCancel => {}
     }
+
+    let is_unconfirmed = match outcome {
+        Outcome::WaitingForBallot | Outcome::WaitingForWriters(_) => true,
+        Outcome::WaitingForMembers(closing) => closing.confirmations.is_empty(),
+        Outcome::Reviewed | Outcome::Done(_) | Outcome::Cancelled | Outcome::NothingToCancel => {
+            false
+        }
+    };
+    if args.include_nested && is_unconfirmed {
+        say(
+            "note: nested records stay until a voting member has run this command with \
+             --include-nested once the prefix is frozen",
+        );
+    }
 }
 
 /// The keys that the options select.
