@@ -30,6 +30,8 @@ pub struct Entry {
     /// The key, with its prefix. It is only the prefix if the rulebook has yet to fill in a part.
     #[serde_as(as = "Bytes")]
     pub key: Vec<u8>,
+    /// Whether the import chooses the number at the end of `key`, so that the key must be unused.
+    pub takes_number: bool,
     /// The key as the file spells it, if that looks like `key` but differs from it, for example
     /// because an accent is stored apart from its letter.
     pub written_key: Option<Vec<u8>>,

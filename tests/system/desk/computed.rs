@@ -159,18 +159,21 @@ async fn a_repeated_import_takes_no_further_numbers(world: &World, erp: &Caller)
         "{repeated}"
     );
 
-    // The second row's record has been edited, but is still recognised.
+    // The desk asks too, and the answer that the rows are new gives them further numbers.
     let sheet = format!("{sheet}B,70\n");
     let path = "/v1/spaces/certificates/import-previews?existing=keep";
-    let preview = erp.upload(path, &sheet).await.unwrap();
-    let counts = ["unchanged", "kept", "created"].map(|name| preview[name].as_u64());
-    assert_eq!(counts, [Some(1); 3], "{preview}");
-    assert_eq!(preview["sample"][2]["key"], "B/3");
+    let asked = erp.upload(path, &sheet).await.unwrap();
+    let now = text(&asked["problems"][0]["new_after"]);
+    let path = format!("{path}&imported_after={now}");
+    let preview = erp.upload(&path, &sheet).await.unwrap();
+    assert_eq!(preview["created"], 3, "{preview}");
+    assert_eq!(preview["sample"][2]["key"], "B/5");
     assert_eq!(preview["sample"][2]["fields"]["retention"], "3.50");
     assert_eq!(preview["new_readers"][0]["company"], "bob");
 
+    // The second row's record has been edited, but is still recognised.
     for _ in 0..2 {
-        let output = import(&sheet, " --existing keep");
+        let output = import(&sheet, " --existing keep --imported-after 2000-01-01");
         assert!(output.status.success(), "{}", err(&output));
         assert_eq!(totals(), "certified  290.00\nissued     3");
     }

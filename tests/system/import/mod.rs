@@ -312,7 +312,7 @@ fn a_killed_import_leaves_no_row_without_its_value() {
 }
 
 #[test]
-fn a_numbered_row_is_neither_written_twice_nor_taken_for_the_record_of_another_key() {
+fn a_numbered_row_is_neither_dropped_nor_written_twice() {
     let ledger = Ledger::of("alice");
     ledger.done("client add partner");
     ledger.write(
@@ -333,16 +333,47 @@ fn a_numbered_row_is_neither_written_twice_nor_taken_for_the_record_of_another_k
     ledger.write("rows.csv", "text\nnoise\n");
     assert_ne!(ledger.done(import), id);
 
-    let update = "import rows.csv --prefix tickets/ --existing update";
-    ledger.write("rows.csv", "text\nsmell\n");
-    ledger.done(update);
-    ledger.done(update);
-    assert_eq!(ledger.versions("tickets/"), [1]);
+    // Equal rows are separate records, and no choice for existing keys recognises them later.
+    let options = "rows.csv --prefix tickets/";
+    ledger.write("rows.csv", "text\nsmell\nsmell\n");
+    assert_eq!(ledger.import(options), [2, 0, 0, 0]);
+    for existing in ["stop", "keep", "update", "replace"] {
+        let line = format!("import {options} --existing {existing}");
+        ledger.fails(&line, 1, "row_conflict: line 2*line 3*--imported-after");
+    }
+    let resumed = format!("{options} --imported-after 2000-01-01");
+    assert_eq!(ledger.import(&resumed), [0, 0, 2, 0]);
+
+    // The answer that the rows are new can be repeated too.
+    let said = err(&ledger
+        .place
+        .run(&Ledger::words(&format!("import {options}"))));
+    let answers = said.split("--imported-after ").skip(1);
+    let mut answers = answers.filter_map(|rest| rest.split_whitespace().next());
+    let now = answers.find(|word| word.ends_with('Z')).expect(&said);
+    let further = format!("{options} --imported-after {now}");
+    assert_eq!(ledger.import(&further), [2, 0, 0, 0]);
+    assert_eq!(ledger.import(&further), [0, 0, 2, 0]);
 
     ledger.done("client add clerk --writes all");
-    let other = format!("{update} --key clerk --dir ledger");
+    let other = format!("import {resumed} --key clerk --dir ledger");
     let said = err(&ledger.place.run(&Vec::from_iter(other.split(' '))));
-    assert!(said.contains("it has the values of 'tickets/"), "{said}");
+    assert_messages(&said, 1, "row_conflict: line 2*state its number");
+
+    // An added row cannot be one of the exported records, even if it comes before them.
+    let export = ledger.done("list tickets/ -o csv --fields");
+    let mut lines = Vec::from_iter(export.lines());
+    let added = ",".repeat(lines[0].matches(',').count()) + "smell";
+    lines.insert(1, &added);
+    ledger.write("export.csv", lines.join("\n"));
+    assert_eq!(ledger.import("export.csv --prefix tickets/"), [1, 0, 4, 0]);
+    let again = "import export.csv --prefix tickets/ --existing update";
+    ledger.fails(again, 1, "row_conflict: line 2*--imported-after");
+
+    // Two agreements and five records have numbers, so the second row states the next one.
+    ledger.write("rows.csv", "number,text\n,dust\n8,rust\n");
+    assert_eq!(ledger.import(options), [2, 0, 0, 0]);
+    assert!(ledger.done("get tickets/9").contains("dust"));
 }
 
 #[test]

@@ -200,6 +200,9 @@ pub(crate) struct RowProblem {
     pub(crate) field: Option<String>,
     pub(crate) message: String,
     pub(crate) may_be_subtotal: bool,
+    /// If the row may have been imported before, the value for `imported_after` that declares it
+    /// new. If it has been imported, pass a time before that import instead.
+    pub(crate) new_after: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]

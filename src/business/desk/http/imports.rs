@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::Body;
 use axum::http::Method;
+use consortium_blocks::time;
 use consortium_business_procedures::import::Existing;
 use consortium_crypto::Digest;
 use consortium_sheets::{Layout, Options};
@@ -25,6 +26,11 @@ const EXISTING: Parameter = optional(
      fields for which a row has a value, and counts as `replace` in the response.",
 )
 .of::<api::Existing>();
+const IMPORTED_AFTER: Parameter = optional(
+    "imported_after",
+    "A row that gets the next number counts as imported if the desk has created an equal record \
+     after this time. By default, any equal record is a problem.",
+);
 const LOCALE: Parameter = optional(
     "locale",
     "How the file writes numbers and dates, such as `de`.",
@@ -65,7 +71,15 @@ pub(super) fn routes() -> Vec<Route> {
                 "Show what importing a spreadsheet would do",
             )
             .explained("The file is CSV, XLSX or ODS, with at most 8 MiB and 10,000 rows.")
-            .parameters(&[SPACE, FILE_NAME, EXISTING, LOCALE, UTC_OFFSET, LAYOUT])
+            .parameters(&[
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                IMPORTED_AFTER,
+                LOCALE,
+                UTC_OFFSET,
+                LAYOUT,
+            ])
             .body::<Attachment>(),
         Route::new(Method::POST, "/v1/spaces/{space}/imports", import)
             .named("importRows", "Import a spreadsheet")
@@ -74,7 +88,14 @@ pub(super) fn routes() -> Vec<Route> {
                  written twice. After an interruption, preview the file again to import the rest.",
             )
             .parameters(&[
-                SPACE, FILE_NAME, EXISTING, LOCALE, DIGEST, UTC_OFFSET, LAYOUT,
+                SPACE,
+                FILE_NAME,
+                EXISTING,
+                IMPORTED_AFTER,
+                LOCALE,
+                DIGEST,
+                UTC_OFFSET,
+                LAYOUT,
             ])
             .body::<Attachment>(),
         Route::new(Method::GET, "/v1/spaces/{space}/imports", progress)
@@ -165,6 +186,12 @@ async fn read(call: &Call, body: Body) -> Result<(Import, Permit), Problem> {
     let existing: Option<Existing> = serde_json::from_value(existing.into())
         .map_err(|_| Code::Invalid.because("'existing' must be stop, keep, update or replace"))?;
 
+    let mut imported_after_us = None;
+    if let Some(text) = parameters.optional::<String>("imported_after")? {
+        let invalid = || Code::Invalid.because("'imported_after' must be a time as in RFC 3339");
+        imported_after_us = Some(time::read(&text).ok_or_else(invalid)?);
+    }
+
     let text: String = parameters.optional("layout")?.unwrap_or_default();
     let mut layout = Layout::parse(&text).map_err(|error| Code::Invalid.because(error))?;
     if let Some(locale) = parameters.optional("locale")? {
@@ -182,6 +209,7 @@ async fn read(call: &Call, body: Body) -> Result<(Import, Permit), Problem> {
         space: call.space.clone(),
         file,
         existing: existing.unwrap_or_default(),
+        imported_after_us,
         options,
         ..Import::default()
     };

@@ -14,8 +14,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::ProblemCode;
+use consortium_blocks::time;
 use consortium_business_procedures::import::{
-    self as procedure, Decision, Existing, Judge, Numbering, Plan, PrivateColumns, Refusal,
+    self as procedure, Ambiguity, Decision, Existing, Judge, Numbering, Plan, PrivateColumns,
+    Refusal,
 };
 use consortium_client::ClientError;
 use consortium_client::unstable::derived_records;
@@ -57,6 +59,7 @@ pub(crate) struct Import {
     pub(crate) space: String,
     pub(crate) file: Bytes,
     pub(crate) existing: Existing,
+    pub(crate) imported_after_us: Option<u64>,
     /// The layout and the other options that the request states.
     pub(crate) options: Options,
     pub(crate) progress: Arc<Progress>,
@@ -135,7 +138,8 @@ impl Desk {
             }
         }
 
-        let mut rows = Box::pin(with_keys(rows, &judge, &mut problems)).await?;
+        let numbering = Numbering::new(import.imported_after_us);
+        let mut rows = Box::pin(with_keys(rows, &judge, numbering, &mut problems)).await?;
 
         // Reading every key is slow, so we first assume that a key which our copy lacks is new.
         // If it was deleted, or if the copy lags, the condition of its write fails.
@@ -452,28 +456,40 @@ fn changes(rows: &[Entry], decisions: &[Decision], space: &Space) -> Vec<serde_j
     changes
 }
 
-/// Gives each row its key, and replaces those that get none or a repeated one with `problems`.
+/// Returns the rows with their keys. A row that gets no key or a repeated one becomes a problem.
 async fn with_keys(
     rows: Vec<Entry>,
     judge: &Judge,
+    mut numbering: Numbering,
     problems: &mut Vec<RowProblem>,
 ) -> Result<Vec<Entry>, Problem> {
-    let mut numbering = Numbering::default();
+    let mut keyed = Vec::new();
+    for mut row in rows {
+        if let Some(reason) = judge.give_key(&mut row).await? {
+            problems.push(row_problem(row.line, reason));
+            continue;
+        }
+        numbering.reserve(&row);
+        keyed.push(row);
+    }
+
     let mut first_lines = BTreeMap::new();
     let mut valid = Vec::new();
-    for mut row in rows {
-        let message = match judge.give_key(&mut row, &mut numbering).await? {
-            Some(reason) => reason,
-            None => match first_lines.insert(row.key.clone(), row.line) {
-                Some(first) => format!("line {first} has the same key"),
-                None => {
-                    valid.push(row);
-                    continue;
-                }
-            },
-        };
-
-        problems.push(row_problem(row.line, message));
+    for mut row in keyed {
+        if let Some(ambiguity) = judge.give_number(&mut row, &mut numbering).await? {
+            let mut problem = row_problem(row.line, &ambiguity);
+            if let Ambiguity::Unanswered { now_us, .. } = ambiguity {
+                problem.new_after = Some(time::write(now_us));
+            }
+            problems.push(problem);
+        } else if let Some(first) = first_lines.insert(row.key.clone(), row.line) {
+            problems.push(row_problem(
+                row.line,
+                format!("line {first} has the same key"),
+            ));
+        } else {
+            valid.push(row);
+        }
     }
 
     problems.sort_by_key(|problem| problem.line);

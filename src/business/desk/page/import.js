@@ -40,6 +40,8 @@ const EXISTING = [
   ["replace", "Replace the whole record"],
 ];
 
+/** A time before any import. */
+const LONG_AGO = "2000-01-01T00:00:00Z";
 const PROGRESS_MS = 300;
 /** Further notes are folded away, so that the rows stay in view. */
 const OPEN_NOTES_MAX = 5;
@@ -65,8 +67,28 @@ const agreementNote = (parties) =>
     ? note("plain", "This becomes an agreement with", parties.map(company))
     : approvalNote();
 
-/** @param {Import["problems"]} problems @param {LayoutEditor} editor */
-function problemList(problems, editor) {
+/**
+ * Asks whether the rows that equal existing records have been imported before.
+ * @param {Import["problems"]} problems @param {(importedAfter: string) => void} answer
+ */
+function equalRowsQuestion(problems, answer) {
+  const now = problems.find((problem) => problem.new_after)?.new_after;
+  if (!now) return null;
+
+  return el(
+    "p",
+    {},
+    action("These rows were imported before", () => answer(LONG_AGO)),
+    " ",
+    action("These rows are new records", () => answer(now)),
+  );
+}
+
+/**
+ * @param {Import["problems"]} problems @param {LayoutEditor} editor
+ * @param {(importedAfter: string) => void} answer
+ */
+function problemList(problems, editor, answer) {
   const hasColumns = editor.layout.columns.length > 0;
   const items = problems.map(({ line, cell, field, message, may_be_subtotal }) => [
     line !== undefined && [`Line ${number(line)}`, cell && `, cell ${cell}`, ": "],
@@ -79,7 +101,8 @@ function problemList(problems, editor) {
       ],
   ]);
   const list = bullets(items, { class: "problems", tabindex: "0" });
-  return warning("Nothing is imported until these problems are fixed.", list);
+  const question = equalRowsQuestion(problems, answer);
+  return warning("Nothing is imported until these problems are fixed.", list, question);
 }
 
 /** Says which values a replacement removes. @param {Preview} preview */
@@ -218,11 +241,18 @@ function openImport(space, file, onDone) {
   const result = el("div", {});
   /** @type {Preview | null} */
   let shown = null;
+  /** @type {string | undefined} */
+  let importedAfter;
+  const answer = (/** @type {string} */ time) => {
+    importedAfter = time;
+    refresh();
+  };
 
   const settings = () => ({
     utc_offset: TIME_ZONE,
     name: file.name,
     existing: existing.value,
+    imported_after: importedAfter,
     layout: editor.text,
   });
   const preview = async (/** @type {AbortSignal} */ signal) => {
@@ -237,7 +267,7 @@ function openImport(space, file, onDone) {
       const isUpdate = existing.value === "update";
       const hasProblems = found.problems.length > 0 && !found.agreement;
       editor.element.open ||= hasProblems;
-      dialog.alert(hasProblems && problemList(found.problems, editor));
+      dialog.alert(hasProblems && problemList(found.problems, editor, answer));
       result.replaceChildren(
         el(
           "div",

@@ -261,7 +261,7 @@
  * @property {number} kept
  * @property {number} skipped
  * @property {{line?: number, cell?: string, key?: string, field?: string, message: string,
- *   may_be_subtotal: boolean}[]} problems
+ *   may_be_subtotal: boolean, new_after?: string}[]} problems
  * @property {{changes: Change[], parties: string[]}} [agreement]
  * @property {string[]} notes
  * @property {{field: string, records: number}[]} removals

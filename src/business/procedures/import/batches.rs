@@ -205,10 +205,12 @@ impl Importer<'_> {
         Ok(batch)
     }
 
-    /// Returns whether what is written for one of `rows` depends on its record.
+    /// Returns whether what is written or reported for one of `rows` depends on its record.
     pub(super) fn needs_records(&self, rows: &[Row]) -> bool {
         rows.iter().any(|row| {
-            self.judge.is_update(&row.entry) || self.judge.may_have_old_figures(&row.entry)
+            row.plan == Plan::Refused
+                || self.judge.is_update(&row.entry)
+                || self.judge.may_have_old_figures(&row.entry)
         })
     }
 

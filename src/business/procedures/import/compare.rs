@@ -18,7 +18,7 @@ use super::plan::{Found, Plan};
 use super::private::{self, Records};
 use super::rows::Rows;
 use super::spool::Spool;
-use super::update::merge;
+use super::update::{Refusal, merge};
 use super::{Error, Event, Existing, Importer, Judge, Problem};
 use crate::procedure::Reporter;
 
@@ -212,6 +212,11 @@ impl Judge {
         now: &Version,
         records: &Records,
     ) -> Result<Decision, Error> {
+        // The key was unused when the row got it, so its record says nothing about the row.
+        if entry.takes_number {
+            return Ok(Decision::refused(Refusal::NumberTaken, now.value.is_some()));
+        }
+
         let existing = self.existing;
         if self.is_update(entry) {
             return Box::pin(self.plan_update(entry, stored_key, now, records)).await;

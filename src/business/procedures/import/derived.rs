@@ -3,16 +3,20 @@
 //! The client fills those in when it writes. A row is therefore compared only in the fields that it
 //! has, and a row whose key depends on such a field must get that key before it is compared.
 //!
-//! If the key has the next number, nothing identifies the row but its values. A record that was
-//! created with the same values may or may not be that row's, so only the caller can decide that.
+//! If the key has the next number, nothing identifies the row but its values, and two equal
+//! payments are two records. An equal record may come from an earlier import of this row or from
+//! anything else, so the import asks. The answer is a time after which the file's records were
+//! created. Unlike "these rows are new", that remains true when the same command is run again.
 //!
 //! Invariants:
-//! - Importing a file again creates no second record for a row, even while the first is only
-//!   proposed. Enforced by `give_key`.
+//! - A row that equals a record is neither skipped nor written without that answer, unless the file
+//!   has another row for that record. Enforced by `give_number`. Tested by
+//!   `a_numbered_row_is_neither_dropped_nor_written_twice`.
 
-use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use consortium_blocks::time;
 use consortium_client::entries::{self, Content};
 use consortium_client::unstable::derived_records;
 use consortium_crypto::Digest;
@@ -23,18 +27,55 @@ use consortium_sheets::{Entry, comparable, is_same_value};
 use super::batches::refusal_of_row;
 use super::decision::{filled_fields, to_json};
 use super::private::fields_of;
-use super::{Error, Existing, Judge};
+use super::{Error, Judge};
 
 /// The most records whose keys differ only in their numbers, because they are all kept in memory.
 const SERIES_RECORDS_MAX: usize = 100_000;
 
-/// The numbers that the rows of one file have taken, by the part of the key before the number.
-#[derive(Default)]
-pub struct Numbering(BTreeMap<Bytes, Series>);
+/// A record that may be the result of an earlier import of a row that gets the next number.
+#[derive(Debug, thiserror::Error)]
+pub enum Ambiguity {
+    /// The user has not said after which time the file's records were created. If none of them
+    /// exists yet, the answer is `now_us`.
+    #[error(
+        "the row has the values of '{}' from {}, so it may have been imported before",
+        key.escape_ascii(),
+        time::write(*written_us)
+    )]
+    Unanswered {
+        key: Bytes,
+        written_us: u64,
+        now_us: u64,
+    },
+    #[error(
+        "the row has the values of '{}', but the ledger does not show that this key has created \
+         it. If that is the row's record, remove the row. If the row is new, state its number",
+        key.escape_ascii()
+    )]
+    OtherWriter { key: Bytes },
+    #[error(
+        "the row has the values of '{}' in the open agreement {agreement}. If that is the row's \
+         record, remove the row. If the row is new, state its number",
+        key.escape_ascii()
+    )]
+    Proposed { key: Bytes, agreement: Digest },
+}
+
+/// The numbers that the rows of one file have taken.
+pub struct Numbering {
+    /// The user's statement that no record of this file was created up to this time.
+    imported_after_us: Option<u64>,
+    /// The keys of the rows that need no number.
+    reserved: BTreeSet<Vec<u8>>,
+    /// The series by the part of their keys before the number.
+    series: BTreeMap<Bytes, Series>,
+}
 
 /// The records whose keys differ only in their numbers.
 struct Series {
     next: u64,
+    /// The ledger's time when the records were read.
+    read_us: u64,
     /// The first versions of those that no row stands for yet, by their [`fingerprint`].
     unclaimed: BTreeMap<Vec<u8>, VecDeque<entries::Entry>>,
     /// Those that the company has proposed, by their [`fingerprint`].
@@ -49,13 +90,35 @@ struct Proposed {
     value: Option<Bytes>,
 }
 
+impl Numbering {
+    pub fn new(imported_after_us: Option<u64>) -> Self {
+        Self {
+            imported_after_us,
+            reserved: BTreeSet::new(),
+            series: BTreeMap::new(),
+        }
+    }
+
+    /// Prevents other rows from getting the key of `row`, if it has one of its own. Call this for
+    /// all rows before the first gets a number.
+    pub fn reserve(&mut self, row: &Entry) {
+        if !row.takes_number {
+            self.reserved.insert(row.key.clone());
+        }
+    }
+
+    /// Returns whether the first version `record` could have been written for a numbered row.
+    fn is_candidate(&self, record: &entries::Entry) -> bool {
+        let times = record.time_us.zip(self.imported_after_us);
+        let is_older = times.is_some_and(|(written_us, after_us)| written_us <= after_us);
+        !is_older && !self.reserved.contains(&record.key[..])
+    }
+}
+
 impl Judge {
-    /// Gives `row` its key, if it has only a prefix. Returns why that is impossible, if it is.
-    pub async fn give_key(
-        &self,
-        row: &mut Entry,
-        numbering: &mut Numbering,
-    ) -> Result<Option<String>, Error> {
+    /// Derives the key of `row`, if it has only a prefix. Returns why that is impossible, if it is.
+    /// If the key ends with the next number, it is provisional until [`Judge::give_number`].
+    pub async fn give_key(&self, row: &mut Entry) -> Result<Option<String>, Error> {
         let space = self.derived_space(&row.key);
         let Some(space) = space.filter(|space| space.key.is_some() && space.prefix == row.key)
         else {
@@ -78,51 +141,84 @@ impl Judge {
         let takes_number = |field: &Field| {
             field.derivation == Some(Derivation::Next) && !stated.contains_key(&field.name)
         };
-        let is_numbered = space.fields.iter().any(takes_number);
-        let (true, Some((stem, next))) = (is_numbered, split_number(&key)) else {
-            row.key = key.into();
-            return Ok(None);
-        };
+        row.takes_number = space.fields.iter().any(takes_number) && split_number(&key).is_some();
+        row.key = key.into();
+        Ok(None)
+    }
 
-        let series = match numbering.0.entry(stem.clone()) {
-            btree_map::Entry::Occupied(known) => known.into_mut(),
-            btree_map::Entry::Vacant(unknown) => {
-                unknown.insert(Box::pin(self.read_series(space, &stem, next)).await?)
+    /// If `row` takes the next number, chooses either an unused key or that of its earlier record.
+    pub async fn give_number(
+        &self,
+        row: &mut Entry,
+        numbering: &mut Numbering,
+    ) -> Result<Option<Ambiguity>, Error> {
+        if !row.takes_number {
+            return Ok(None);
+        }
+        let provisional = Bytes::copy_from_slice(&row.key);
+        let space = self
+            .space_of(&provisional)
+            .expect("a space has numbered the row");
+        let (stem, next) = split_number(&provisional).expect("the key ends with a number");
+
+        if !numbering.series.contains_key(&stem) {
+            let series = Box::pin(self.read_series(space, &stem, next, numbering)).await?;
+            numbering.series.insert(stem.clone(), series);
+        }
+        let series = numbering
+            .series
+            .get_mut(&stem)
+            .expect("the series has been read");
+
+        if let Some(record) = series.claim(space, &row.value) {
+            if numbering.imported_after_us.is_none() {
+                return Ok(Some(Ambiguity::Unanswered {
+                    key: record.key,
+                    written_us: record.time_us.unwrap_or_default(),
+                    now_us: series.read_us,
+                }));
             }
-        };
-        if let Some(entries::Entry { key, client, .. }) = series.claim(space, &row.value) {
-            // Only a record that this key has created can be from an earlier import with updates.
-            let is_own = client == Some(self.client.public());
-            if self.existing == Existing::Stop || (self.existing != Existing::Keep && !is_own) {
-                return Ok(Some(format!(
-                    "it has the values of '{}'. If that is its record from an earlier import, keep \
-                     existing records. If it is a new one, state its number",
-                    key.escape_ascii()
-                )));
+            // The answer concerns only this user's imports, and others can write equal records.
+            if !self.has_created(&record) {
+                return Ok(Some(Ambiguity::OtherWriter { key: record.key }));
             }
-            row.key = key.into();
+            row.key = record.key.into();
+            row.takes_number = false;
             return Ok(None);
         }
 
         // A new number would make it a second record once both agreements are accepted.
-        if let Some(Proposed { agreement, key, .. }) = series.proposal_of(space, &row.value) {
-            return Ok(Some(format!(
-                "it has the values of '{}' in the open agreement {agreement}. If it is a new \
-                 record, state its number",
-                key.escape_ascii()
-            )));
+        if let Some(proposed) = series.proposal_of(space, &row.value) {
+            return Ok(Some(Ambiguity::Proposed {
+                key: proposed.key.clone(),
+                agreement: proposed.agreement,
+            }));
         }
 
-        // Like an exported row without a version, it must not replace a record that takes its key.
-        row.key = [&stem, series.next.to_string().as_bytes()].concat();
-        row.exported_version = Some(0);
-        series.next += 1;
-        Ok(None)
+        loop {
+            row.key = [&stem, series.next.to_string().as_bytes()].concat();
+            series.next += 1;
+            if !numbering.reserved.contains(&row.key) {
+                return Ok(None);
+            }
+        }
     }
 
-    async fn read_series(&self, space: &Space, stem: &Bytes, next: u64) -> Result<Series, Error> {
+    /// Returns whether `record` is a first version that our key has written.
+    fn has_created(&self, record: &entries::Entry) -> bool {
+        record.version == Some(1) && record.client == Some(self.client.public())
+    }
+
+    async fn read_series(
+        &self,
+        space: &Space,
+        stem: &Bytes,
+        next: u64,
+        numbering: &Numbering,
+    ) -> Result<Series, Error> {
         let mut unclaimed = BTreeMap::<_, VecDeque<_>>::new();
         let mut listing = self.entries.list(stem.clone()).await?;
+        let read_us = listing.page().time_us;
         let mut count = 0;
         while let Some(mut record) = listing.next().await? {
             if split_number(&record.key).is_none_or(|(own, _)| own != stem) {
@@ -145,20 +241,24 @@ impl Judge {
                     }
                 }
             }
-            if let Content::Value(value) = &record.content {
+            if let Content::Value(value) = &record.content
+                && numbering.is_candidate(&record)
+            {
                 let alike = unclaimed.entry(fingerprint(space, value)).or_default();
                 alike.push_back(record);
             }
         }
 
-        // A listing has 10 before 9, but equal rows must get their keys in the same order again.
+        // Our own records come first. A listing has 10 before 9, but equal rows must get their keys
+        // in the same order again.
         for alike in unclaimed.values_mut() {
             alike
                 .make_contiguous()
-                .sort_by_key(|record| record.key.len());
+                .sort_by_key(|record| (!self.has_created(record), record.key.len()));
         }
         Ok(Series {
             next,
+            read_us,
             unclaimed,
             proposed: Box::pin(self.proposed_in(space, stem)).await?,
         })

@@ -44,7 +44,7 @@ use consortium_sheets::{Entry, Reader, Skipped};
 use tokio::sync::OnceCell;
 
 pub use self::decision::Decision;
-pub use self::derived::Numbering;
+pub use self::derived::{Ambiguity, Numbering};
 pub use self::keys::PrivateColumns;
 pub use self::plan::Plan;
 use self::rows::Rows;
@@ -73,6 +73,9 @@ pub enum Existing {
 #[derive(Debug, Default)]
 pub struct Options {
     pub existing: Existing,
+    /// A row that gets the next number has been imported before if our key has created an equal
+    /// record after this time. Without a time, any equal record stops the import.
+    pub imported_after_us: Option<u64>,
     /// Tries every row, and writes nothing.
     pub is_dry_run: bool,
     /// The other signers. If there are any, the rows are proposed to them.
@@ -139,6 +142,7 @@ pub enum Problem {
     LongKey(Entry),
     LongValue(Entry),
     Repeated { entry: Entry, first_line: u64 },
+    Ambiguous { line: u64, ambiguity: Ambiguity },
 }
 
 #[derive(Debug)]
@@ -286,6 +290,7 @@ struct Importer<'a> {
     judge: Judge,
     /// The other signers. If there are any, the rows are proposed to them.
     parties: BTreeSet<Who>,
+    imported_after_us: Option<u64>,
     operation_bytes_max: usize,
     is_cancelled: &'a Cell<bool>,
 }
@@ -325,6 +330,7 @@ impl<'a> Import<'a> {
             importer: Importer {
                 judge: Judge::new(client, entries, None, options.existing),
                 parties: options.parties,
+                imported_after_us: options.imported_after_us,
                 operation_bytes_max: bytes_max as usize,
                 is_cancelled,
             },

@@ -28,7 +28,7 @@ pub enum Plan {
     Outdated,
     /// Writing the row would delete the private fields that were hidden in its export.
     Partial,
-    /// The row cannot update its record, and the [`Decision`](super::Decision) says why.
+    /// The row cannot be written, and the [`Decision`](super::Decision) says why.
     Refused,
 }
 

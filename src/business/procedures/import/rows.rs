@@ -73,7 +73,7 @@ impl Importer<'_> {
         report: Reporter<'_, Event>,
     ) -> Result<(), Error> {
         let private_columns = PrivateColumns::among(&reader.key_columns(), &self.judge).await?;
-        let mut numbering = Numbering::default();
+        let mut waiting = Spool::new()?;
         for entry in reader.by_ref() {
             let mut entry = match entry {
                 Ok(entry) => entry,
@@ -99,31 +99,75 @@ impl Importer<'_> {
             private_columns.refuse(&entry.key, space)?;
 
             self.judge.match_spelling(&mut entry).await?;
-            if let Some(expected) = self.judge.give_key(&mut entry, &mut numbering).await? {
+            if let Some(expected) = self.judge.give_key(&mut entry).await? {
                 let error = consortium_sheets::Problem::wrong_row(expected).at(entry.line);
                 report(Event::Problem(Problem::Unreadable(error)));
                 continue;
             }
 
-            let mut placement = self.judge.entries.placement(&entry.key).await?;
-            if let Some(space) = self.judge.private_space(&entry.key) {
-                for group in &space.groups {
-                    placement.overhead_bytes += PART_BYTES + group.name.len() + 2 * entry.key.len();
-                }
-                rows.parts_max = rows.parts_max.max(space.groups.len());
+            // A number depends on the keys of later rows too, and the rows must keep their order.
+            if entry.takes_number || waiting.end > 0 {
+                waiting.push(&entry, 0)?;
+            } else {
+                self.add(entry, rows, report).await?;
             }
-            if plain_bytes(&entry) + placement.overhead_bytes > self.operation_bytes_max {
-                report(Event::Problem(Problem::LongValue(entry)));
-                continue;
-            }
-
-            rows.overhead_bytes = rows.overhead_bytes.max(placement.overhead_bytes);
-            rows.has_derived_fields |= self.judge.derived_space(&entry.key).is_some();
-            rows.push(&entry, placement.stored_key)?;
         }
 
+        if waiting.end > 0 {
+            Box::pin(self.add_with_numbers(waiting, rows, report)).await?;
+        }
         report(Event::Skipped(reader.skipped().clone()));
         Ok(rows.spool.flush()?)
+    }
+
+    /// Adds the `waiting` rows, which are the rest of the file, and numbers those that need it.
+    async fn add_with_numbers(
+        &self,
+        mut waiting: Spool<Entry>,
+        rows: &mut Rows,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error> {
+        rows.spool.flush()?;
+        waiting.flush()?;
+        let mut numbering = Numbering::new(self.imported_after_us);
+        for spooled in rows.spool.iter().chain(waiting.iter()) {
+            numbering.reserve(&spooled?.entry);
+        }
+
+        for spooled in waiting.iter() {
+            let mut entry = spooled?.entry;
+            if let Some(ambiguity) = self.judge.give_number(&mut entry, &mut numbering).await? {
+                let line = entry.line;
+                report(Event::Problem(Problem::Ambiguous { line, ambiguity }));
+                continue;
+            }
+            self.add(entry, rows, report).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a row that has its final key, or reports that it is too long.
+    async fn add(
+        &self,
+        entry: Entry,
+        rows: &mut Rows,
+        report: Reporter<'_, Event>,
+    ) -> Result<(), Error> {
+        let mut placement = self.judge.entries.placement(&entry.key).await?;
+        if let Some(space) = self.judge.private_space(&entry.key) {
+            for group in &space.groups {
+                placement.overhead_bytes += PART_BYTES + group.name.len() + 2 * entry.key.len();
+            }
+            rows.parts_max = rows.parts_max.max(space.groups.len());
+        }
+        if plain_bytes(&entry) + placement.overhead_bytes > self.operation_bytes_max {
+            report(Event::Problem(Problem::LongValue(entry)));
+            return Ok(());
+        }
+
+        rows.overhead_bytes = rows.overhead_bytes.max(placement.overhead_bytes);
+        rows.has_derived_fields |= self.judge.derived_space(&entry.key).is_some();
+        Ok(rows.push(&entry, placement.stored_key)?)
     }
 }
 

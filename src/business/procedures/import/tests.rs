@@ -204,3 +204,24 @@ async fn an_edit_is_not_written_again_after_a_colleague_has_undone_it() {
         assert_eq!(judge.decide(&row).await.unwrap().plan, want, "{value}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_row_is_not_skipped_if_another_record_takes_its_number() {
+    let members = TestLedger::start(APPLICATION, 1).await;
+    let Owner {
+        client, entries, ..
+    } = Owner::with_spaces(&members, Mode::Change).await;
+    entries.write("plain/1", r#"{"count":1}"#).await.unwrap();
+    let judge = Judge::new(client, entries, None, Existing::Keep);
+
+    for value in [r#"{"count":1}"#, r#"{"count":2}"#] {
+        let row = Entry {
+            key: "plain/1".into(),
+            value: value.into(),
+            takes_number: true,
+            ..Entry::default()
+        };
+        let refusal = judge.decide(&row).await.unwrap().refusal;
+        assert_eq!(refusal, Some(Refusal::NumberTaken), "{value}");
+    }
+}

@@ -23,7 +23,7 @@ use super::plan::{Found, Plan};
 use super::private::{Records, fields_of, fills_erased_field};
 use super::{Error, Existing, Judge};
 
-/// Why a row cannot update its record. The message includes the next step.
+/// Why a row cannot be written. The message includes the next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("the record does not exist, so correct the key or complete the row: {reason}")]
@@ -48,6 +48,8 @@ pub enum Refusal {
     Readers { field: String },
     #[error("the record has changed during the import, so import the file again")]
     Changed,
+    #[error("the row's number has been taken during the import, so import the file again")]
+    NumberTaken,
     #[error("the books are closed for this key, so remove the row")]
     Closed,
 }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use consortium_application::{Service, offers};
+use consortium_blocks::time;
 use consortium_business_procedures::import::{self, Existing, Import};
 use consortium_business_procedures::ledger::Clients;
 use consortium_cli::shell::failure::{ErrorName, Failure};
@@ -105,6 +106,10 @@ pub(crate) struct ImportArgs {
     #[arg(long, default_value = "stop")]
     #[arg(value_parser = one_of::<Existing>(&["stop", "keep", "replace", "update"]))]
     existing: Existing,
+    /// Treat a row that gets the next number as imported if this key has created an equal record
+    /// after this time [default: stop at any equal record].
+    #[arg(long, value_name = "TIME", value_parser = time_us)]
+    imported_after: Option<u64>,
     /// Propose the records to these parties as one agreement.
     #[arg(long, value_name = "WHO", value_delimiter = ',', value_parser = party)]
     with: Vec<Who>,
@@ -128,6 +133,10 @@ fn new_name(text: &str) -> Result<(String, String), &'static str> {
         }
         Some(_) | None => Err("expected COLUMN=FIELD"),
     }
+}
+
+fn time_us(text: &str) -> Result<u64, &'static str> {
+    time::read(text).ok_or("expected a time such as 2026-12-25 or 2026-12-25T18:30:00Z")
 }
 
 fn constant(text: &str) -> Result<(String, String), &'static str> {
@@ -202,6 +211,7 @@ pub(crate) async fn run(common: &Common, args: &ImportArgs) -> Result<(), Failur
 
     let options = import::Options {
         existing: args.existing,
+        imported_after_us: args.imported_after,
         is_dry_run: args.dry_run,
         parties: args.with.iter().cloned().collect(),
     };

@@ -7,8 +7,9 @@ use std::path::Path;
 use bytes::Bytes;
 use consortium_api::{Encoding, Submitted};
 use consortium_application::kv::KEY_BYTES_MAX;
+use consortium_blocks::time;
 use consortium_business_procedures::import::{
-    Counts, Error, Event, Existing, PROBLEMS_MAX, Problem, Step, Verdict,
+    Ambiguity, Counts, Error, Event, Existing, PROBLEMS_MAX, Problem, Step, Verdict,
 };
 use consortium_cli::shared::outcome::describe;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure, SIZE_LIMIT};
@@ -181,6 +182,19 @@ impl<'a> Report<'a> {
                 let next = "state a different key or number in each row, remove one of them, or \
                             give --key-column one or more columns that tell the rows apart";
                 self.at_row(&entry, Failure::usage(ErrorName::DuplicateKey, what, next))
+            }
+            Problem::Ambiguous { line, ambiguity } => {
+                let what = format!("{}: line {line}: {ambiguity}", self.args.path.display());
+                let next = match ambiguity {
+                    Ambiguity::Unanswered { now_us, .. } => format!(
+                        "if these records come from an earlier import of the rows, add \
+                         --imported-after with a time before it, such as 2000-01-01. If the rows \
+                         are new, add --imported-after {}",
+                        time::write(now_us)
+                    ),
+                    Ambiguity::OtherWriter { .. } | Ambiguity::Proposed { .. } => String::new(),
+                };
+                Failure::refused(ErrorName::RowConflict, what, next)
             }
         }
     }
