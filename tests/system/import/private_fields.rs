@@ -122,6 +122,14 @@ fn private_columns_are_imported_once_and_never_reach_a_member() {
     ledger.done(replacing);
     let record: Value = serde_json::from_str(&ledger.done("get lots/1")).expect("JSON");
     assert_eq!(record["charge"], 60);
+
+    // The file's old figure is no conflict for a second import, but another input is.
+    for existing in ["replace", "update"] {
+        let options = format!("export.csv --existing {existing}");
+        assert_eq!(ledger.import(&options), [0, 0, 1, 0], "{existing}");
+    }
+    ledger.write("export.csv", &export);
+    ledger.fails(replacing, 1, "row_conflict: line 2*newer version");
 }
 
 #[test]

@@ -217,6 +217,8 @@ impl Judge {
             return Ok(Decision::refused(Refusal::NumberTaken, now.value.is_some()));
         }
 
+        let without_figures = self.without_outdated_figures(entry, now.number);
+        let entry = without_figures.as_ref().unwrap_or(entry);
         let existing = self.existing;
         if self.is_update(entry) {
             return Box::pin(self.plan_update(entry, stored_key, now, records)).await;

@@ -323,6 +323,19 @@ impl Judge {
         is_exported && self.derived_space(&row.key).is_some()
     }
 
+    /// Returns `row` without its computed fields, if it was exported before its record got this
+    /// `version`. An earlier import of the same row has computed them again, so only the other
+    /// fields show whether the row differs. Such a row is only compared, and never written.
+    pub(super) fn without_outdated_figures(&self, row: &Entry, version: u64) -> Option<Entry> {
+        if !self.may_have_old_figures(row) || row.exported_version >= Some(version) {
+            return None;
+        }
+        Some(Entry {
+            value: self.without_computed(&row.key, row.value.clone(), &[]),
+            ..row.clone()
+        })
+    }
+
     /// Removes the computed fields that a row has not `changed`, because their inputs may have.
     /// Those that name readers stay, so that the write is refused if it would get other readers.
     pub(super) fn without_computed(
