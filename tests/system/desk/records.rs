@@ -321,7 +321,14 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
     let file = "key,host,guest\n1,alice,Inspector 2\n";
     assert_eq!(erp.upload(preview, file).await.unwrap()["kept"], 1);
 
-    // Nor does a program that has read the record before, unless it states the erasure.
+    // A row that changes another field too is not skipped as if nothing were lost.
+    let moved = file.replace("alice", "bob");
+    let blocked = erp.upload(preview, &moved).await.unwrap();
+    assert_eq!(blocked["kept"], 0, "{blocked}");
+    let message = text(&blocked["problems"][0]["message"]);
+    assert!(message.contains("erased"), "{blocked}");
+
+    // A program that has read the record before cannot restore it, unless it states the erasure.
     let fields = json!({"host": "alice", "guest": "Inspector 2"});
     let mut refill = set("visits", &["1"], fields.clone());
     refill["version"] = 2.into();
@@ -343,7 +350,12 @@ async fn an_erased_field_leaves_the_lists_and_the_feed() {
 
     world.run("alice", "submit del visits/1 --as alice");
     erp.until(list, "/records", json!([])).await;
-    assert_eq!(erp.upload(preview, file).await.unwrap()["kept"], 1);
+    let skipped = erp.upload(preview, file).await.unwrap();
+    assert_eq!(skipped["kept"], 1);
+    assert!(
+        skipped["notes"].to_string().contains("skips 1 of 1 rows"),
+        "{skipped}"
+    );
 
     let shared = erp.upload(preview, "key,host,guest\n2,bob,Ada\n").await;
     let readers = json!([{"company": "bob", "fields": ["guest"], "records": 1}]);

@@ -248,8 +248,13 @@ impl Desk {
                 .filter(|found| verdict(found) == wanted)
                 .count()
         };
-        if import.existing != Existing::Keep && count(Verdict::Keep) > 0 {
-            notes.push("rows are skipped if values of their records have been erased".into());
+        // Unless the caller has asked to keep records, an erasure is the only reason to keep one.
+        let kept = count(Verdict::Keep);
+        if import.existing != Existing::Keep && kept > 0 {
+            notes.push(format!(
+                "the import skips {kept} of {} rows, because values of their keys have been erased",
+                rows.len()
+            ));
         }
 
         let sample = rows.iter().zip(&decisions).take(SHOWN_MAX);
@@ -266,7 +271,7 @@ impl Desk {
             created: count(Verdict::Create),
             replaced: count(Verdict::Replace),
             unchanged: count(Verdict::Unchanged),
-            kept: count(Verdict::Keep),
+            kept,
             skipped,
             problems,
             notes,
@@ -537,6 +542,7 @@ fn verdict(decision: &Decision) -> Verdict {
         Plan::Write { .. } if decision.has_value => Verdict::Replace,
         Plan::Write { .. } => Verdict::Create,
         Plan::Unchanged => Verdict::Unchanged,
+        Plan::Keep if decision.drops_changes => Verdict::Problem,
         Plan::Keep => Verdict::Keep,
         Plan::Conflict | Plan::Outdated | Plan::Partial | Plan::Refused => Verdict::Problem,
     }
@@ -545,6 +551,10 @@ fn verdict(decision: &Decision) -> Verdict {
 /// Returns why a row stops the import, if it does.
 fn obstacle(decision: &Decision) -> Option<String> {
     let message = match (decision.plan, decision.has_value) {
+        (Plan::Keep, _) if decision.drops_changes => {
+            "the row's changes cannot be written, because fields of its record have been erased, \
+             so clear their cells and choose to update records"
+        }
         (Plan::Write { .. } | Plan::Unchanged | Plan::Keep, _) => return None,
         (Plan::Refused, _) => return decision.refusal.as_ref().map(ToString::to_string),
         (Plan::Conflict, true) => "the record exists with other values",
