@@ -176,7 +176,7 @@ pub(crate) fn constants(options: &Options) -> Result<String, Problem> {
     Ok(out)
 }
 
-/// Returns whether the constant `name` gives the key of a record with lines, and is no field.
+/// Returns whether the constant `name` is the key of a record with lines, and not a field.
 fn is_only_key(name: &str, options: &Options) -> bool {
     let space = options.typed_space();
     name == record::KEY

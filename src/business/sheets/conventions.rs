@@ -255,7 +255,7 @@ fn order_of(id: &LanguageIdentifier, preferences: DateTimeFormatterPreferences) 
     }
 }
 
-/// Replaces special spaces and removes marks of direction, which nobody sees or types.
+/// Replaces special spaces and removes the invisible marks that set the direction of text.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return text.into();

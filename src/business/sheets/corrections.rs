@@ -1,4 +1,4 @@
-//! Gives each column of a layout its field, from its heading and from options such as `--rename`.
+//! Chooses the field of each column in a layout, from its heading and options such as `--rename`.
 
 use crate::error::{Error, Problem};
 use crate::header::{COLUMNS_MAX, Header};

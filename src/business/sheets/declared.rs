@@ -100,7 +100,7 @@ pub(crate) fn key(value: &[u8], options: &Options) -> Result<Vec<u8>, Problem> {
         whole.or_else(|| serde_json::from_str::<String>(written).ok())
     };
 
-    // Nobody could type such a key to read its entry again.
+    // A key with a control character could not be typed to read its entry again.
     for field in template.fields() {
         if let Some(text) = text_of(field)
             && text.contains(char::is_control)

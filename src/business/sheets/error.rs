@@ -1,4 +1,4 @@
-//! What can be wrong with a file, and what the user can do about it.
+//! The errors in a file, each with advice on how to fix it.
 
 use std::{fmt, io};
 
@@ -59,7 +59,7 @@ pub enum Problem {
     LongRow,
     #[error("a quote in the row is never closed")]
     OpenQuote,
-    #[error("a cell starts with a quote, but goes on after the next one")]
+    #[error("a quoted cell has more text after its closing quote")]
     StrayQuote,
     #[error(
         "a quote in the column {} encloses lines that look like rows",
@@ -68,14 +68,14 @@ pub enum Problem {
     SwallowedRows { column: String },
     #[error("no row has a field named {}", shown(name))]
     NoField { name: String },
-    #[error("an export cannot get other columns, or a key from several columns")]
+    #[error("the columns of an export cannot be renamed, omitted or combined into a key")]
     ReshapedExport,
     #[error(
-        "the column {} is no field, so a workbook can neither change nor copy its cells",
+        "the column {} is not a field, so a workbook can neither change nor copy its cells",
         shown(name)
     )]
     ColumnWithoutField { name: String },
-    #[error("this workbook from a desk has lost the hidden column that tells what was edited")]
+    #[error("this workbook from a desk has lost the hidden column that identifies edits")]
     Unstamped,
     #[error("no column is named {}. The columns seem to be: {found}", shown(name))]
     NoColumn { name: String, found: String },

@@ -18,7 +18,7 @@ const ORDERS: [Order; 2] = [Order::DayFirst, Order::MonthFirst];
 /// This is enough to recognise a column by one of its cells.
 const EXAMPLE_CHARS_MAX: usize = 60;
 
-/// What the cells show about two ways to read them.
+/// The evidence for each of two ways to read the cells.
 #[derive(Default)]
 struct Ways {
     /// Whether some cell can be read only in the first way, and only in the second.
@@ -53,7 +53,7 @@ impl Ways {
     }
 }
 
-/// What the cells of one column show.
+/// The evidence from the cells of one column about how to read them.
 #[derive(Default)]
 pub(crate) struct Evidence {
     /// The first cell that is not empty.

@@ -16,7 +16,7 @@ use crate::skip::{Patterns, Skipped, pattern_of};
 use crate::subtotals::{Detector, Verdict};
 use crate::table::Table;
 
-/// What the rows show, and which of them the user has decided to skip.
+/// The evidence from all rows, and the rows that the user has decided to skip.
 pub(crate) struct Findings {
     pub(crate) evidence: Vec<Evidence>,
     subtotals: Detector,
@@ -153,7 +153,7 @@ impl Findings {
     ///
     /// # Errors
     ///
-    /// Fails if it may be a subtotal, and nobody has decided about it.
+    /// Fails if it may be a subtotal, and the user has not said how to treat it.
     pub(crate) fn reason_to_skip(
         &self,
         row: &Row,

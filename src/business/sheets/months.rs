@@ -14,11 +14,11 @@ use icu_locale_core::Locale;
 /// Shorter starts of a month's name are too often other words.
 const ABBREVIATION_CHARS_MIN: usize = 3;
 
-/// What the letters of a date say.
+/// The meaning of the letters in a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Letters {
     Month(i8),
-    /// They only stand between numbers, as in `2026年5月1日`.
+    /// They only separate numbers, as in `2026年5月1日`.
     Filler,
 }
 

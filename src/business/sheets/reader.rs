@@ -269,7 +269,7 @@ pub(crate) fn joined_name(parts: Vec<(&str, String)>) -> Result<Vec<u8>, Problem
             let column = column.to_owned();
             return Err(Problem::NoKey { column });
         }
-        // Nobody could type such a key to read its entry again.
+        // A key with a control character could not be typed to read its entry again.
         if part.contains(char::is_control) {
             return Err(Doubt::Control.about(column, &part));
         }

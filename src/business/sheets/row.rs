@@ -8,7 +8,7 @@ use unicode_normalization::UnicodeNormalization;
 
 use crate::error::{Doubt, Error, Problem};
 
-/// What the file says about a cell besides its text.
+/// The type or source that the file records for a cell, besides its text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Origin {
     /// Only the text can show its type.

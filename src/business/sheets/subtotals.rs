@@ -132,7 +132,7 @@ impl Above {
     }
 }
 
-/// What the cells of a row show, apart from its sums.
+/// The signs of a subtotal or a record in a row, apart from its sums.
 #[derive(Clone, Copy)]
 struct Look {
     stands_out: bool,

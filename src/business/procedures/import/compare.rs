@@ -36,7 +36,7 @@ struct Match {
     version: Version,
 }
 
-/// What the rows do to the entries that exist.
+/// The effects of the rows on existing entries.
 #[derive(Default)]
 struct Effects {
     /// The number of entries that lose each field.
@@ -299,7 +299,7 @@ impl Judge {
     /// Returns whether a version before `now` was forgotten, or has lost private fields. If there
     /// are `fields`, only the loss of those counts.
     ///
-    /// The ledger would reject such a row in any case. This lets the import skip it and go on.
+    /// The ledger would reject such a row in any case. This lets the import skip it and continue.
     pub(super) async fn was_ever_forgotten(
         &self,
         stored_key: &[u8],

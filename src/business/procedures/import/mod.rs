@@ -90,7 +90,7 @@ pub enum Step {
     Write,
 }
 
-/// What the steps of this run have found.
+/// The results of the steps of this run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct State {
     is_dry_run: bool,
@@ -284,7 +284,7 @@ impl Judge {
     }
 }
 
-/// What the steps of an import share.
+/// The clients and settings that the steps of an import share.
 struct Importer<'a> {
     /// It has no rulebook until the first step has read that.
     judge: Judge,

@@ -14,7 +14,7 @@ use super::spool::Spool;
 use super::{Error, Event, Importer, Numbering, Problem};
 use crate::procedure::Reporter;
 
-/// What a row adds to an operation besides its key and value.
+/// The bytes that a row adds to an operation besides its key and value.
 const ROW_BYTES: usize = 32;
 /// An upper bound on what one part adds to an operation, besides its fields, its group's name and
 /// two copies of its record's key. Its key appears twice and its reference once, each with the

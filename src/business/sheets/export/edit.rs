@@ -31,7 +31,7 @@ pub(super) const STAMP_HEADING: &str = "Stamp of the export";
 /// With 50 columns, fewer than one edit in a million million is overlooked.
 const HASH_BYTES: usize = 6;
 
-/// What a row was exported from.
+/// The hashes of the record and the cells with which a row was exported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stamp(pub(super) String);
 
@@ -44,7 +44,7 @@ pub(super) enum Mark<'a> {
     Cell(&'a str, &'a str),
     /// The name of a field, and its JSON.
     Value(&'a str, &'a str),
-    /// The heading of a column that is no part of the record, such as a total.
+    /// The heading of a column that is not part of the record, such as a total.
     Aside(&'a str),
 }
 

@@ -55,7 +55,7 @@ pub enum ListColumn<'a> {
     Changed,
     /// The whole value of a record without fields.
     Value,
-    /// What is wrong with the record.
+    /// A description of a problem with the record.
     Warning,
 }
 
@@ -88,7 +88,7 @@ struct Sheet {
 struct Cell {
     /// The text with which an import reads the cell.
     text: String,
-    /// What a spreadsheet stores in place of that text, and the pattern that shows it.
+    /// The number that a spreadsheet stores in place of that text, and its display format.
     number: Option<(f64, String)>,
 }
 

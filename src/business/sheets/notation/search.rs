@@ -48,7 +48,7 @@ pub struct Word {
     number: Option<String>,
     /// The currency beside that number, or on its own.
     currency: Option<String>,
-    /// What the ISO form of a date or a local time must contain, such as `-06-` for June.
+    /// The text that the ISO form of a date or local time must contain, such as `-06-` for June.
     date_part: Option<String>,
 }
 

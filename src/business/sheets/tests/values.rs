@@ -495,7 +495,7 @@ fn an_export_changes_only_what_was_edited() {
                     None => entry.value,
                 };
 
-                // A workbook shows `null` like no value, so clearing it is no edit.
+                // A workbook shows `null` as an empty cell, so clearing it changes nothing.
                 let is = |record: &str| is_same_value(&value, record.as_bytes());
                 let was_null = json.is_none() && records[id].contains(r#""net":null"#);
                 assert!(

@@ -11,7 +11,7 @@ use super::{Fault, damaged};
 /// cells in `.xlsx`.
 const UNPACKED_BYTES_MAX: u128 = 512 << 20;
 
-/// What the parts of a workbook contain.
+/// The properties that were found in the parts of a workbook.
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) has_hidden_cells: bool,

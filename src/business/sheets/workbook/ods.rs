@@ -81,7 +81,7 @@ fn read_tables(content: impl Read) -> Result<Vec<Table>, Fault> {
         buffer.clear();
         let event = xml.read_event_into(&mut buffer).map_err(damaged)?;
         if event == Event::Eof {
-            // Links to other files have tables without a name, which are no sheets.
+            // Links to other files have tables without a name, which are not sheets.
             tables.retain(|table| !table.name.is_empty());
             return Ok(tables);
         }

@@ -118,7 +118,7 @@ impl<'a> Builder<'a> {
         let work = self.started.len() * size_of::<Dimensions>();
         self.output.spend(work)?;
 
-        // The cells under a merged one can have content that nobody sees.
+        // The cells under a merged one can have hidden content.
         let mut started = std::mem::take(&mut self.started);
         for (area, content) in &mut started {
             if area.start.0 == index {
