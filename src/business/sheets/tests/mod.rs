@@ -208,7 +208,10 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
             "id,name\n1,\"Beta\n2,Bar \"Sole\" Ltd",
             "line 2*after its closing quote",
         ),
-        ("id;name\n1;a\n2;\"Best\" Ltd", "line 3*after its closing quote"),
+        (
+            "id;name\n1;a\n2;\"Best\" Ltd",
+            "line 3*after its closing quote",
+        ),
         ("id,amount,name\n1,35,b\n2,1,250.00,", "line 3*has 4 cells"),
         (
             "id;name;due\n1;\"Beta;\n2;Screen 27\";",
