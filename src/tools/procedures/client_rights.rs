@@ -5,6 +5,7 @@
 //! that they cannot contradict each other.
 
 use consortium_blocks::WriteLimit;
+use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 use consortium_membership::register::{Act, Refusal};
 
@@ -84,35 +85,36 @@ pub enum LimitError {
 }
 
 /// Sets or lifts the limit of the client `name` of the member with `identity`. The client need not
-/// have a key yet.
+/// have a key yet. Returns the height of the transaction.
 pub async fn set_limit(
     ledger: &Ledger,
     identity: &SecretKey,
     name: &str,
     limit: Option<WriteLimit>,
-) -> Result<(), LimitError> {
+) -> Result<Height, LimitError> {
     require_format(ledger, LIMITS_FORMAT).await?;
 
     let operation = Act::LimitClient(name.into(), limit).to_bytes();
     let submitted = ledger.submit(identity.clone(), operation.into()).await?;
     match submitted.result.ok_or(LimitError::Unreadable)?.code {
-        code if code == 0 || code == Refusal::NoChange.code() => Ok(()),
+        code if code == 0 || code == Refusal::NoChange.code() => Ok(submitted.height),
         code => Err(LimitError::Refused { code }),
     }
 }
 
-/// Sets or lifts the limit that `rights` describe. A ledger without limits has none to lift.
+/// Sets or lifts the limit that `rights` describe. A ledger without limits has none to lift, so
+/// there is no height then.
 pub async fn apply_limit(
     ledger: &Ledger,
     identity: &SecretKey,
     name: &str,
     rights: &Rights,
-) -> Result<(), LimitError> {
+) -> Result<Option<Height>, LimitError> {
     match set_limit(ledger, identity, name, rights.limit()).await {
         Err(LimitError::Format(StatusError::OldFormat { .. })) if rights.writes == Writes::All => {
-            Ok(())
+            Ok(None)
         }
-        set => set,
+        set => set.map(Some),
     }
 }
 

@@ -38,6 +38,7 @@
 #![expect(async_fn_in_trait, reason = "no procedure moves between threads")]
 
 pub mod address;
+pub mod client_changes;
 pub mod client_rights;
 pub mod clients;
 pub mod founders;

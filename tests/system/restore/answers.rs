@@ -283,7 +283,9 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
         .write("rules.toml", r#""not too early" = 'height > 3'"#);
     alice("space create bids/ --writers alice --rules rules.toml --as alice");
     shell.done("space close sales/2025/ --archive backup --as alice --dir ledger");
+    alice("client readers --add clerk");
     alice("archive backup");
+    alice("client readers --remove clerk");
 
     let chain = shell.0.genesis_in("ledger").chain();
     let proposed = values_in(shell, &format!("backup/{chain}.v2/proposed"));
@@ -309,6 +311,8 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     assert_eq!(losses(shell, "partial"), want);
     let _successor = resume(shell, "partial");
     assert_eq!(shell.done("get people/3 --dir partial"), "Edsger");
+    let readers = shell.json("client readers --dir partial")["readers"].take();
+    assert_eq!(readers, json!(["alice"]));
 
     let by_stranger = losses(shell, "stranger");
     let by_stranger = by_stranger.as_array().expect("a list");

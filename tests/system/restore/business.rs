@@ -74,6 +74,7 @@ fn do_business(shell: &Shell) -> String {
         "list", // The member signs a transaction to get its first block.
         "client add billing",
         "client add shop",
+        "client add thief",
         "reading-key announce --key billing",
         &format!("space create {DEALS} --readers alice/billing --writers alice"),
         &format!("submit put {DEALS}17 120 --key billing"),
@@ -92,6 +93,10 @@ fn do_business(shell: &Shell) -> String {
     let agreement = alice("agreement propose --key billing --with bob put contracts/1 chairs");
     alice("submit put notes/today done");
     alice("archive backup");
+
+    // The archive lacks these changes, but the company's own record has them.
+    alice("client revoke thief");
+    alice("client allow shop --writes notes/");
     dev.0.end("TERM");
     agreement
 }
@@ -191,11 +196,12 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
         "no_consent: not the name request",
     );
     let named = shell.json("client restore shop.consent --may shop=read --dir alice");
-    assert_eq!(named, json!({ "restored": ["alice/shop"], "waiting": [] }));
-    assert_eq!(
-        shell.json("client list --dir alice")["signers"][2]["may"],
-        "read"
-    );
+    let want = json!({ "restored": ["alice/shop"], "waiting": [], "revoked": ["alice/thief"] });
+    assert_eq!(named, want);
+    let signers = shell.json("client list --dir alice")["signers"].take();
+    assert_eq!(signers[2]["may"], "read");
+    assert_eq!(signers[2]["writes"], json!(["notes/"]));
+    assert!(!signers.to_string().contains("thief"), "{signers}");
 
     alice(&format!("submit put {DEALS}18 7 --key billing"));
     assert_eq!(alice(&format!("get {DEALS}18 --as alice")), "7");

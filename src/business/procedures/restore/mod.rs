@@ -10,12 +10,15 @@ use consortium_crypto::SecretKey;
 use consortium_offline::forgettable_successor::Origin;
 use consortium_offline::{Legacy, missing_proposed_values};
 use consortium_procedures::restore::{Loss, Succession, clients};
-use consortium_records::closed;
+use consortium_records::{Who, closed};
 
 use self::losses::Records;
-use crate::home::Home;
+use crate::home::{self, Home};
 use crate::ledger::Ledger;
 use crate::{field_spaces, repair};
+
+/// The name under which the record of a client's changes has its right to read private fields.
+pub const READS_PRIVATE_FIELDS: &str = "reads_private_fields";
 
 /// Lists the spaces, agreements and books that do not continue as they are on the successor.
 pub fn losses(
@@ -38,8 +41,9 @@ pub fn closings(legacy: &Legacy) -> usize {
 }
 
 /// Lets the clients of `member` read its private fields again, because a writer drops a key from a
-/// field space while it has no name. This waits until all clients are back, since it would take the
-/// others off the member's list of readers.
+/// field space while it has no name. Those that it has removed since the restored state are removed
+/// again. This waits until all clients are back, since it would take the others off the member's
+/// list of readers.
 pub async fn share_private_fields(
     restored: &clients::Outcome,
     ledger: &Ledger,
@@ -47,10 +51,19 @@ pub async fn share_private_fields(
     identity: &SecretKey,
     member: &str,
 ) -> Result<(), repair::Error> {
-    if restored.waiting.is_empty() {
-        field_spaces::share(ledger, home, identity, member, &[]).await?;
+    if !restored.waiting.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    let withdrawn = restored.withdrawn.iter();
+    let removed = withdrawn.filter(|(_, right)| right == READS_PRIVATE_FIELDS);
+    let removed = Vec::from_iter(removed.map(|(name, _)| Who::Client(member.into(), name.clone())));
+    if removed.is_empty() {
+        return Ok(field_spaces::share(ledger, home, identity, member, &[]).await?);
+    }
+
+    let keyring = home::keyring(home, ledger, identity).await?;
+    Ok(keyring.change_company_readers(&[], &removed).await?)
 }
 
 /// Returns the state of the old ledger, if its application is `records`.

@@ -18,9 +18,11 @@ use consortium_blocks::WriteLimit;
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
 use consortium_datadir::member_dir::read_genesis;
+use consortium_engine_client::Keystore;
 use consortium_membership::register::{
     Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Refusal, is_signer_name,
 };
+use consortium_procedures::client_changes::{Change, Record};
 use consortium_procedures::client_rights::set_limit;
 use consortium_procedures::clients;
 use consortium_procedures::votes::check_format;
@@ -34,7 +36,7 @@ use crate::shared::membership::submit_operation::unreadable;
 use crate::shell::failure::{ErrorName, Failure};
 use crate::shell::next_step::{next, on_ledger, on_member};
 use crate::shell::options::{Common, Signing};
-use crate::shell::output::{Output, or_dash, pairs, say};
+use crate::shell::output::{Output, or_dash, pairs, say, warn};
 use crate::shell::target::Targets;
 
 #[derive(Debug, Subcommand)]
@@ -279,6 +281,27 @@ impl Member {
         Ok(Self(clients::Member::of(targets, &identity).await?))
     }
 
+    /// Records a change to the client `name`, so that `client restore` can repeat it. The ledger
+    /// already has the change, so a failure is only a warning.
+    pub async fn record(&self, targets: &Targets, name: &str, change: Change, height: Height) {
+        let record = Record {
+            client: self.full_name(name),
+            change,
+            height,
+        };
+        let saved = async {
+            let chain = targets.chain().await?;
+            Ok(record.save(&Keystore::from_environment()?, &chain)?)
+        };
+
+        if let Err(Failure { what, .. }) = saved.await {
+            warn(&format!(
+                "a restore from an earlier state would undo this change, because it could not be \
+                 recorded: {what}"
+            ));
+        }
+    }
+
     /// Revokes a client first, because that may be urgent, and then deals with the consequences.
     async fn revoke<K: Keys>(&self, targets: &Targets, name: &str) -> Result<Changed, Failure> {
         let act = Act::StrikeClient(name.into());
@@ -289,6 +312,7 @@ impl Member {
         };
 
         if let Some(key) = &changed.key {
+            self.record(targets, name, Change::Revoked(*key), changed.height).await;
             changed.remains = K::after_revocation(targets, self, key).await;
         }
 

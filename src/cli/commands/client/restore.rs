@@ -40,6 +40,8 @@ struct Restored {
     restored: Vec<String>,
     /// The clients whose name request is missing.
     waiting: Vec<String>,
+    /// The clients that were revoked after the restored state.
+    revoked: Vec<String>,
 }
 
 pub(super) async fn run<K: Keys>(
@@ -65,6 +67,7 @@ pub(super) async fn run<K: Keys>(
     let request = Request {
         member: &member.name,
         identity: &member.identity,
+        keystore: home.keystore().ok(),
         local: home.keys(|error| say(format!("note: skipping a key: {error}"))),
         name_requests,
         scoped: args.may.iter().map(|(name, _)| name.clone()).collect(),
@@ -83,6 +86,7 @@ pub(super) async fn run<K: Keys>(
     let done = Restored {
         restored: outcome.restored,
         waiting: outcome.waiting,
+        revoked: outcome.revoked,
     };
     Output::new(common).document(&done, Restored::table)?;
     done.conclude(args, &path)
@@ -100,6 +104,7 @@ impl From<Error> for Failure {
             Error::Request(error) => error.into(),
             Error::List(error) => error.into(),
             Error::Dir(error) => error.into(),
+            Error::File(error) => error.into(),
             Error::Rights(error) => error.into(),
         }
     }
@@ -107,16 +112,15 @@ impl From<Error> for Failure {
 
 impl Restored {
     fn table(&self) -> String {
-        let restored = self
-            .restored
-            .iter()
-            .map(|name| vec![name.clone(), "restored".into()]);
-        let waiting = self
-            .waiting
-            .iter()
-            .map(|name| vec![name.clone(), "needs a name request".into()]);
-
-        table(&["name", "state"], &Vec::from_iter(restored.chain(waiting)))
+        let mut rows = Vec::new();
+        for (names, state) in [
+            (&self.restored, "restored"),
+            (&self.waiting, "needs a name request"),
+            (&self.revoked, "stays revoked"),
+        ] {
+            rows.extend(names.iter().map(|name| vec![name.clone(), state.into()]));
+        }
+        table(&["name", "state"], &rows)
     }
 
     /// Says what remains to be done, and fails if a client still lacks its name.

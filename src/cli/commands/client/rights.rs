@@ -7,6 +7,7 @@ use clap::Args;
 use consortium_blocks::WriteLimit;
 use consortium_crypto::PublicKey;
 use consortium_datadir::shell_quoting::word;
+use consortium_procedures::client_changes::Change;
 use consortium_procedures::client_rights::{self, LimitError, Reads, Rights, Writes};
 
 use crate::commands::client::scopes::{self, May};
@@ -122,7 +123,11 @@ impl RightsArgs {
             return Ok(());
         };
         let set = client_rights::apply_limit(targets, &member.identity, name, &rights).await;
-        set.map_err(|error| explain(error, &format!("{}/{name}", member.name)))
+        if let Some(height) = set.map_err(|error| explain(error, &member.full_name(name)))? {
+            let change = Change::Limit(rights.limit());
+            member.record(targets, name, change, height).await;
+        }
+        Ok(())
     }
 }
 

@@ -32,6 +32,7 @@ use consortium_util::fs::sync_parent;
 use self::plan::Plan;
 use self::steps::{History, Holder, Next, next_step};
 pub use self::steps::{Planned, State, Step, Unplanned};
+use crate::client_changes::{Change, Record, UNKNOWN_HEIGHT};
 use crate::clients::{self, Member};
 use crate::handover::{Handover, Successor};
 use crate::home::{Home, LocalKey, REVOKED_PREFIX};
@@ -292,6 +293,14 @@ impl<'a, H: Handover> ReplaceClient<'a, H> {
                 (new, place.map(|local| local.file.clone()))
             }
         };
+
+        // This comes before the revocation, which a run that is interrupted may never see.
+        let record = Record {
+            client: self.member.full_name(self.name),
+            change: Change::Replaced(old),
+            height: UNKNOWN_HEIGHT,
+        };
+        record.save(self.keystore, &self.chain)?;
 
         let plan = Plan {
             old,

@@ -6,17 +6,23 @@
 //!
 //! A client is removed from the list once it has its name, so that another run never brings back a
 //! client that has been revoked since.
+//!
+//! The list is as old as the restored state. What the company has done to its clients since then is
+//! taken from the records of `client_changes`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use consortium_blocks::Genesis;
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_datadir::PredecessorState;
-use consortium_datadir::member_dir::{self, DirError};
+use consortium_datadir::member_dir::{self, DirError, FileError};
+use consortium_engine_client::Keystore;
 use consortium_membership::register::{Act, NameRequest};
 
-use super::former_clients::{FormerClients, ListError};
+use super::former_clients::{FormerClient, FormerClients, ListError};
+use crate::client_changes::{self, Change, Record};
 use crate::client_rights::{LimitError, set_limit};
 use crate::home::LocalKey;
 use crate::ledger::{Ledger, RequestError};
@@ -28,12 +34,23 @@ pub struct List {
     dir: PathBuf,
     path: PathBuf,
     former: FormerClients,
+    genesis: Genesis,
+}
+
+/// What the company has taken from its clients since the restored state, by the clients' names.
+#[derive(Default)]
+struct Taken {
+    revoked: BTreeSet<String>,
+    replaced: BTreeSet<String>,
+    rights: Vec<(String, String)>,
 }
 
 /// The member, and what its operator has supplied.
 pub struct Request<'a> {
     pub member: &'a str,
     pub identity: &'a SecretKey,
+    /// The keystore with the records of the company's changes to its clients.
+    pub keystore: Option<&'a Keystore>,
     /// The keys on this machine.
     pub local: Vec<LocalKey>,
     /// The name requests of other keys, each with the file that it was read from.
@@ -56,6 +73,10 @@ pub struct Outcome {
     pub restored: Vec<String>,
     /// The clients whose name request is missing, as `MEMBER/NAME`.
     pub waiting: Vec<String>,
+    /// The clients that were revoked after the restored state, as `MEMBER/NAME`.
+    pub revoked: Vec<String>,
+    /// The application's rights that it must withdraw again, each after the name of its client.
+    pub withdrawn: Vec<(String, String)>,
     /// The keys of all clients that the member has now, by their names without the member.
     pub keys: BTreeMap<String, PublicKey>,
 }
@@ -82,6 +103,8 @@ pub enum Error {
     #[error(transparent)]
     Dir(#[from] DirError),
     #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
     Rights(#[from] SwitchError),
 }
 
@@ -90,13 +113,14 @@ pub struct State {
     pub(super) member: String,
     /// The member's clients that are still on the list.
     pub(super) listed: Vec<Listed>,
-    /// The names and keys so far. Nobody is `waiting` in it yet.
+    /// The names and keys so far. Nobody is `waiting` or `revoked` in it yet.
     pub(super) progress: Outcome,
 }
 
 #[derive(Debug)]
 pub(super) struct Listed {
     pub(super) name: String,
+    pub(super) is_revoked: bool,
     pub(super) has_limit: bool,
     pub(super) has_name_request: bool,
 }
@@ -108,24 +132,56 @@ pub struct RestoreClients<'a> {
     list: List,
     /// The name requests of the listed clients, by name.
     name_requests: BTreeMap<String, NameRequest>,
+    revoked: BTreeSet<String>,
     progress: Outcome,
 }
 
 impl List {
     /// Reads the list beside the genesis file of the member in `dir`.
     pub fn read(dir: &Path) -> Result<Self, Error> {
-        let path = PredecessorState::clients_path(&member_dir::genesis_file(dir)?);
+        let genesis_file = member_dir::genesis_file(dir)?;
+        let path = PredecessorState::clients_path(&genesis_file);
         // The member's settings choose this path, so its directory decides whose rights are used.
         let former = as_owner(dir, || FormerClients::read(&path))??;
+        let genesis = as_owner(dir, || member_dir::read_genesis(&genesis_file))??;
         Ok(Self {
             dir: dir.into(),
             path,
             former,
+            genesis,
         })
     }
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Gives the listed clients of `member` the limits in `records`, and returns the other changes.
+    fn update(&mut self, member: &str, records: Vec<Record>) -> Taken {
+        let mut taken = Taken::default();
+        for Record { client, change, .. } in records {
+            let Some(name) = client_of(member, &client).map(str::to_owned) else {
+                continue;
+            };
+
+            match (change, self.former.0.get_mut(&client)) {
+                (Change::Revoked(key), Some(listed)) if *listed.key() == key => {
+                    taken.revoked.insert(name);
+                }
+                (Change::Replaced(key), Some(listed)) if *listed.key() == key => {
+                    taken.replaced.insert(name);
+                }
+                (Change::Limit(limit), Some(listed)) => {
+                    *listed = FormerClient::new(*listed.key(), limit);
+                }
+                (Change::Withdrawn(right), _) => taken.rights.push((name, right)),
+                (
+                    Change::Revoked(_) | Change::Replaced(_) | Change::Limit(_) | Change::Granted(_),
+                    _,
+                ) => {}
+            }
+        }
+        taken
     }
 }
 
@@ -136,8 +192,14 @@ fn client_of<'a>(member: &str, signer: &'a str) -> Option<&'a str> {
 
 impl<'a> RestoreClients<'a> {
     /// Fails if `request` concerns a key or a name that is neither listed nor the member's client.
-    pub async fn new(ledger: &'a Ledger, list: List, request: Request<'a>) -> Result<Self, Error> {
+    pub async fn new(ledger: &'a Ledger, mut list: List, request: Request<'a>) -> Result<Self, Error> {
         let member = request.member;
+        let records = match request.keystore {
+            Some(keystore) => client_changes::since_restored_state(keystore, &list.genesis)?,
+            None => Vec::new(),
+        };
+        let taken = list.update(member, records);
+
         let chain = ledger.chain().await?;
         let signers = ledger.signers().await?.signers;
         let own = |signer: &str, key: &PublicKey| Some((client_of(member, signer)?.into(), *key));
@@ -170,7 +232,11 @@ impl<'a> RestoreClients<'a> {
         }
 
         let name_requests = former.into_iter().filter_map(|(name, key)| {
-            // The restored state may be older than the key's replacement.
+            if taken.replaced.contains(&name) {
+                return None;
+            }
+
+            // If an earlier release has replaced the key, only the name of its file shows that.
             let mut files = request.local.iter();
             let local = files.find(|local| local.secret.public() == key && !local.is_revoked());
             let made = local.map(|local| NameRequest::make(&chain, member, &name, &local.secret));
@@ -182,8 +248,10 @@ impl<'a> RestoreClients<'a> {
             identity: request.identity,
             list,
             name_requests: name_requests.collect(),
+            revoked: taken.revoked,
             progress: Outcome {
                 keys,
+                withdrawn: taken.rights,
                 ..Outcome::default()
             },
         })
@@ -219,6 +287,7 @@ impl Procedure for RestoreClients<'_> {
             let name = client_of(self.member, signer)?;
             Some(Listed {
                 name: name.into(),
+                is_revoked: self.revoked.contains(name),
                 has_limit: client.limit().is_some(),
                 has_name_request: self.name_requests.contains_key(name),
             })
@@ -240,6 +309,10 @@ impl Procedure for RestoreClients<'_> {
             let name = client.name.clone();
             if outcome.keys.contains_key(&name) {
                 return Ok(Next::Step(Step::RemoveFromList(name)));
+            }
+            if client.is_revoked {
+                outcome.revoked.push(format!("{}/{name}", state.member));
+                continue;
             }
 
             // Set the limit even without a name request, in case the name gets a key in another
@@ -263,14 +336,14 @@ impl Procedure for RestoreClients<'_> {
             Step::SetLimit(_) => {
                 let limit = self.list.former.0[&signer].limit().cloned();
                 let set = set_limit(self.ledger, self.identity, name, limit).await;
-                set.map_err(|source| Error::Limit {
+                set.map(drop).map_err(|source| Error::Limit {
                     signer,
                     source: Box::new(source),
                 })
             }
             Step::Name(_) => self.name(name, signer).await,
             Step::RemoveFromList(_) => {
-                let List { dir, path, former } = &mut self.list;
+                let List { dir, path, former, .. } = &mut self.list;
                 former.0.remove(&signer);
                 Ok(as_owner(dir, || former.write(path))??)
             }

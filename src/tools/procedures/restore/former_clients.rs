@@ -36,7 +36,11 @@ pub enum ListError {
 
 impl FormerClient {
     fn of(register: &Register, key: PublicKey) -> Self {
-        match register.write_limit(&key).cloned() {
+        Self::new(key, register.write_limit(&key).cloned())
+    }
+
+    pub(super) fn new(key: PublicKey, limit: Option<WriteLimit>) -> Self {
+        match limit {
             Some(writes) => Self::Limited { key, writes },
             None => Self::Unlimited(key),
         }

@@ -2,13 +2,14 @@
 
 use consortium_blocks::{GENESIS_VERSION, Parameters, WriteLimit};
 use consortium_datadir::config::{CONFIG_FILE, Config};
-use consortium_engine_client::Api;
+use consortium_engine_client::{Api, Keystore};
 use consortium_membership::register::{Act, NameRequest};
 use consortium_offline::{VerifyDir, VerifyError, verify_legacy};
 use consortium_testing::{LIMIT, until_async};
 
 use super::clients::{self, List, Listed, RestoreClients};
 use super::*;
+use crate::client_changes::{Change, Record, UNKNOWN_HEIGHT};
 use crate::client_rights::set_limit;
 use crate::ledger::{self, Ledger, QUICK};
 use crate::testing::{APPLICATION, TestLedger, interrupted, key};
@@ -152,6 +153,7 @@ fn a_client_gets_its_limit_before_its_name_and_then_leaves_the_list() {
             member: "alice".into(),
             listed: vec![Listed {
                 name: "shop".into(),
+                is_revoked: false,
                 has_limit,
                 has_name_request,
             }],
@@ -175,7 +177,7 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
 
     let limited = set_limit(&old, identity, "near", Some(WriteLimit::READ_ONLY));
     limited.await.expect("a limit");
-    for (name, secret) in [("near", key(1)), ("remote", key(2))] {
+    for (name, secret) in [("near", key(1)), ("remote", key(2)), ("revoked", key(3)), ("swapped", key(4))] {
         let act = Act::ListClient(
             name.into(),
             NameRequest::make(&chain, member, name, &secret),
@@ -233,6 +235,22 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
     config.api_ledger_keys = false;
     fs::write(dir.join(CONFIG_FILE), config.to_toml()).expect("it is written");
 
+    // The restored state already has what was done to "near", which has its name again in it.
+    let keystore = Keystore::at(members.path("home"));
+    let last = restored.genesis.successor_of.expect("a predecessor").height;
+    for (name, change, height) in [
+        ("near", Change::Revoked(key(1).public()), last),
+        ("near", Change::Withdrawn("audit".into()), last.next()),
+        ("near", Change::Withdrawn("print".into()), last.next()),
+        ("near", Change::Granted("print".into()), last.next()),
+        ("revoked", Change::Revoked(key(3).public()), last.next()),
+        ("swapped", Change::Replaced(key(4).public()), UNKNOWN_HEIGHT),
+    ] {
+        let client = format!("{member}/{name}");
+        let record = Record { client, change, height };
+        record.save(&keystore, &chain).expect("it is written");
+    }
+
     members.start_member(dir);
     let address = config.listen_api;
     let api = Api::new(&format!("http://{address}")).expect("an address");
@@ -251,7 +269,8 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
         let request = clients::Request {
             member,
             identity,
-            local: vec![local("near", key(1)), local("revoked-remote", key(2))],
+            keystore: Some(&keystore),
+            local: vec![local("near", key(1)), local("revoked-remote", key(2)), local("third", key(3)), local("fourth", key(4))],
             name_requests: Vec::new(),
             scoped: Vec::new(),
         };
@@ -268,7 +287,10 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
     assert_eq!(transcript.steps, steps);
     let outcome = transcript.result.expect("an outcome");
     assert_eq!(outcome.keys, [("near".into(), key(1).public())].into());
-    assert_eq!(outcome.waiting, [format!("{member}/remote")]);
+    let waiting = [format!("{member}/remote"), format!("{member}/swapped")];
+    assert_eq!(outcome.waiting, waiting);
+    assert_eq!(outcome.revoked, [format!("{member}/revoked")]);
+    assert_eq!(outcome.withdrawn, [("near".to_owned(), "audit".to_owned())]);
 }
 
 #[test]

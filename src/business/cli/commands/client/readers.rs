@@ -1,6 +1,7 @@
 //! `client readers`, with which a company says which of its keys read its private fields.
 
 use clap::Args;
+use consortium_business_procedures::restore::READS_PRIVATE_FIELDS;
 use consortium_cli::commands::client::{Member, check_name};
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger, on_member};
@@ -8,7 +9,8 @@ use consortium_cli::shell::options::Common;
 use consortium_cli::shell::output::{Output, say, table};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::{lists, packaged, terminal};
-use consortium_records::Who;
+use consortium_procedures::client_changes::{Change, UNKNOWN_HEIGHT};
+use consortium_records::{Query, Who};
 use serde_json::json;
 
 use crate::shared::confidential::{announce, keyring_of};
@@ -46,10 +48,22 @@ impl ReadersArgs {
         let keyring = keyring_of(targets, member.identity.clone()).await?;
         if !add.is_empty() || !remove.is_empty() {
             announce_local(targets, &member, &add).await?;
-            keyring
-                .change_company_readers(&add, &remove)
-                .await
-                .explained()?;
+            let changed = keyring.change_company_readers(&add, &remove).await;
+
+            let now = keyring.client().query(Query::rulebook()).await;
+            let height = now.map_or(UNKNOWN_HEIGHT, |page| page.height);
+            let record = async |clients: &[Who], change: Change| {
+                for who in clients {
+                    if let Who::Client(_, name) = who {
+                        member.record(targets, name, change.clone(), height).await;
+                    }
+                }
+            };
+
+            // The list may have changed although one of the spaces has failed.
+            record(&remove, Change::Withdrawn(READS_PRIVATE_FIELDS.into())).await;
+            changed.explained()?;
+            record(&add, Change::Granted(READS_PRIVATE_FIELDS.into())).await;
         }
 
         let readers = keyring.company_readers(&member.name).await.explained()?;
