@@ -9,6 +9,7 @@ use crate::support::{Dev, Place, with_changed};
 
 const DEALS: &str = "_private/alice/deals/";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
+const PROPOSE: &str = "agreement propose --key billing --with bob --id 1 put contracts/1 chairs";
 
 /// Runs commands that are written as lines.
 pub(super) struct Shell(pub(super) Place);
@@ -90,7 +91,7 @@ fn do_business(shell: &Shell) -> String {
     ] {
         alice(line);
     }
-    let agreement = alice("agreement propose --key billing --with bob put contracts/1 chairs");
+    let agreement = alice(PROPOSE);
     alice("submit put notes/today done");
     alice("archive backup");
 
@@ -210,7 +211,11 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
         1,
         "rule: bob agrees",
     );
+
+    // The successor lacks the proposal's result, but a retry still learns what has become of it.
+    assert_eq!(alice(PROPOSE), agreement);
     shell.done(&format!("agreement accept {agreement} --as bob --dir bob"));
+    shell.0.says(&format!("{PROPOSE} --dir alice"), 1, "agreement_not_open");
     assert_eq!(shell.done("get contracts/1 --dir bob"), "chairs");
     shell.0.says("get people/1 --dir alice", 1, "forgotten");
     assert_eq!(alice("get people/2"), "Grace");

@@ -129,7 +129,16 @@ async fn perform(
             Box::pin(transact(connection, &entries, transaction, id)).await
         }
         Action::Operation(operation) => finish(entries.submit_operation(operation), id).await,
-        Action::Propose(proposal) => finish(entries.propose(*proposal), id).await,
+        Action::Propose(proposal) => {
+            let mut done = finish(entries.propose(*proposal), id).await?;
+            if done.submitted.is_none()
+                && let Some(id) = id
+                && let Ok(Some(agreement)) = entries.agreement_opened_with(id).await
+            {
+                done.earlier_result = agreement.id.to_string().into();
+            }
+            Ok(done)
+        }
         Action::Submit(operation) => Box::pin(submit(connection, operation, id)).await,
         Action::Accept {
             agreement,

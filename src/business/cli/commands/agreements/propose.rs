@@ -4,19 +4,22 @@ use bytes::Bytes;
 use consortium_api::Wait;
 use consortium_application::kv;
 use consortium_business_procedures::documents::attach::Attachments;
+use consortium_cli::commands::submit::retry;
 use consortium_cli::shared::operations::{operation_of, operation_of_json};
 use consortium_cli::shared::outcome::{Kind, describe};
 use consortium_cli::shell::failure::{ErrorName, Failure};
 use consortium_cli::shell::options::Common;
-use consortium_cli::shell::output::{say, warn};
+use consortium_cli::shell::output::{Output, say, warn};
 use consortium_client::{Keystore, failed_key_of};
 use consortium_records::{Condition, Operation, Proposal, Transaction, Update};
+use serde_json::json;
 
-use crate::commands::agreements::ProposeArgs;
+use crate::commands::agreements::{ProposeArgs, note_obstacle};
 use crate::shared::agreements::{announce, encode, proposer, refuse_forgettable};
 use crate::shared::attachments::finish_attachments;
 use crate::shared::document_report::{explain, printer};
 use crate::shared::explain::Explained;
+use crate::shared::reads::reader::Reader;
 use crate::shared::rejection::at_key;
 use crate::shared::writer::Writer;
 
@@ -56,7 +59,13 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
     };
     let named = keystore.as_ref().zip(args.id.as_deref());
     let answer = Box::pin(writer.submit(&operation, named, Wait::Durable)).await;
-    let answer = args.set.unless_keys_changed(&writer, id, answer).await?;
+    let answer = match (args.set.unless_keys_changed(&writer, id, answer).await, id) {
+        (Err(failure), Some(id)) if retry::has_succeeded(&failure) => {
+            finish_attachments(common, attachments.as_ref(), None).await;
+            return Box::pin(report_earlier(common, &writer, id, failure)).await;
+        }
+        (answer, _) => answer?,
+    };
     let submitted = &answer.submitted;
     finish_attachments(common, attachments.as_ref(), Some(submitted)).await;
     announce(common, &writer.client, &args.with, &operation, submitted).await?;
@@ -68,6 +77,28 @@ pub(crate) async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), F
         warn(&warning);
     }
     Ok(())
+}
+
+/// Says what has become of the proposal with `id`, whose result the members no longer have. If that
+/// cannot be found out, it fails with their answer, which is in `pruned`.
+async fn report_earlier(
+    common: &Common,
+    writer: &Writer,
+    id: &str,
+    pruned: Failure,
+) -> Result<(), Failure> {
+    let found = writer.entries.agreement_opened_with(id).await;
+    let Some(agreement) = found.or(Err(pruned))? else {
+        return Err(Failure::refused(
+            ErrorName::AgreementNotOpen,
+            "the agreement that was proposed with this id is no longer open, so nothing was proposed",
+            "check the history of its keys. If it has not executed, propose it with a new id",
+        ));
+    };
+
+    note_obstacle(&Reader::find(common, false).await?, &agreement).await;
+    let document = json!({"id": agreement.id, "height": agreement.proposer.height});
+    Output::new(common).document(&document, |_| agreement.id.to_string())
 }
 
 /// A proposal that has been tried, and whose documents have been uploaded.

@@ -6,7 +6,8 @@
 //!
 //! A proposal without an id gets one from those terms, so that repeating it returns the agreement
 //! that is still open. The versions are part of the id, so the same change to a newer record is a
-//! new proposal. If the earlier agreement has ended, the next id of a short series is tried.
+//! new proposal. If the earlier agreement has ended or is encrypted for a past epoch, the next id
+//! of a short series is tried.
 //!
 //! Invariants:
 //! - No id depends on a secret value, because it could confirm a guess after an erasure. Enforced
@@ -15,9 +16,9 @@
 use bytes::Bytes;
 use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_crypto::{Digest, Domain, Hasher};
-use consortium_engine_client::unstable::invalid;
+use consortium_engine_client::unstable::{Trace, in_doubt, invalid};
 use consortium_records::{
-    AgreementState, Condition, Operation, Proposal, Query, Transaction, is_for_fields,
+    Agreement, AgreementState, Condition, ConfidentialSpace, Operation, Proposal, Query, Transaction, Who, is_for_fields, sealed_epoch,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -110,7 +111,7 @@ impl Entries {
     ///
     /// # Errors
     /// Fails like [`Entries::list`].
-    pub async fn own_proposals(&self) -> Result<Vec<consortium_records::Agreement>, Error> {
+    pub async fn own_proposals(&self) -> Result<Vec<Agreement>, Error> {
         let name = match Box::pin(self.writer()?.own_name()).await {
             Err(Error::Confidential(ConfidentialError::UnknownName { .. })) => {
                 return Ok(Vec::new());
@@ -120,6 +121,43 @@ impl Entries {
         let Some(company) = name.member() else {
             return Ok(Vec::new());
         };
+
+        let mut own = self.open_agreements(company).await?;
+        own.retain(|agreement| {
+            let proposer = agreement.proposer.signer.as_deref().unwrap_or_default();
+            proposer.split('/').next() == Some(company)
+        });
+        Ok(own)
+    }
+
+    /// Returns the agreement that the proposal with `id` has opened, without its update, or `None`
+    /// if it is no longer open. Use it if the proposal's result has been pruned or lost in a
+    /// restore. Unstable.
+    ///
+    /// # Errors
+    /// Fails like [`Entries::list`], and with an error that [is in doubt](Error::is_in_doubt) if
+    /// the keystore lacks the proposal.
+    #[crate::compiled_once]
+    pub async fn agreement_opened_with(&self, id: &str) -> Result<Option<Agreement>, Error> {
+        let keystore = self.writer()?.keystore()?;
+        let (_, Trace::Found(attempt)) = self.last_round((&keystore, id)).await? else {
+            return Err(in_doubt().into());
+        };
+        let Some((Form::Propose(proposal), _)) = split(&attempt.operation) else {
+            return Err(ClientError::Conflict.into());
+        };
+
+        // The agreement's id depends on the proposal's height, which a successor does not know.
+        let party = proposal.parties.iter().find_map(Who::member);
+        let open = self.open_agreements(party.ok_or_else(in_doubt)?).await?;
+        Ok(open.into_iter().find(|agreement| {
+            let height = agreement.proposer.height;
+            agreement.id == Agreement::id_of(&attempt.signer, height, &attempt.operation)
+        }))
+    }
+
+    /// Returns the open agreements in which `company` or one of its clients takes part.
+    async fn open_agreements(&self, company: &str) -> Result<Vec<Agreement>, Error> {
         let query = Query::Agreements {
             member: company.to_owned(),
             from: Bytes::new(),
@@ -127,20 +165,17 @@ impl Entries {
         };
 
         let origin = self.ledger_reader().origin();
-        let mut own = Vec::new();
+        let mut open = Vec::new();
         let mut next = Some(origin.page(query).await?);
         while let Some(page) = next {
             for agreement in &page.answer.agreements {
-                let proposer = agreement.proposer.signer.as_deref().unwrap_or_default();
-                if proposer.split('/').next() == Some(company)
-                    && agreement.state_at(page.time_us) == AgreementState::Open
-                {
-                    own.push(agreement.clone());
+                if agreement.state_at(page.time_us) == AgreementState::Open {
+                    open.push(agreement.clone());
                 }
             }
             next = origin.page_after(&page).await?;
         }
-        Ok(own)
+        Ok(open)
     }
 
     /// Makes a proposal require the present versions of the keys that it changes without a
@@ -278,13 +313,41 @@ impl Entries {
             return Ok(false);
         };
 
-        let page = match self.writer()?.client.query(Query::Agreement(id)).await {
+        let page = match self.writer()?.client.query(Query::AgreementTerms(id)).await {
             // A token for a prefix gets no proof, and a second agreement does no harm.
             Err(error) if error.has_code(ProblemCode::ProofWithheld) => return Ok(false),
             page => page?,
         };
-        let agreement = page.answer.agreements.first();
-        Ok(agreement.is_some_and(|found| found.state_at(page.time_us) == AgreementState::Open))
+        match page.answer.agreements.first() {
+            Some(agreement) if agreement.state_at(page.time_us) == AgreementState::Open => {
+                self.has_current_epochs(agreement).await
+            }
+            Some(_) | None => Ok(false),
+        }
+    }
+
+    /// Returns whether every encrypted value of `agreement` is for its space's current epoch. If
+    /// not, the agreement stays open, but the ledger rejects its last acceptance.
+    #[crate::compiled_once]
+    async fn has_current_epochs(&self, agreement: &Agreement) -> Result<bool, Error> {
+        let mut space: Option<ConfidentialSpace> = None;
+        for (key, value) in &agreement.ordinary_terms().changes {
+            if !is_private(key) {
+                continue;
+            }
+            let Some(epoch) = value.as_deref().and_then(sealed_epoch) else {
+                continue;
+            };
+
+            if !space.as_ref().is_some_and(|space| key.starts_with(&space.prefix)) {
+                let query = Query::confidential(key.clone());
+                space = self.writer()?.client.query(query).await?.answer.confidential;
+            }
+            if space.as_ref().is_some_and(|space| space.epoch != epoch) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 
