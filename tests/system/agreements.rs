@@ -245,7 +245,10 @@ fn confidential(place: &Place) {
     // An agreement for a past epoch is still open, but it cannot execute.
     let line = format!("--as alice --with bob put {space}19 price-140");
     let stale = propose(place, &line);
-    done(place, &format!("space change {space} --new-epoch --as alice"));
+    done(
+        place,
+        &format!("space change {space} --new-epoch --as alice"),
+    );
     let id = propose(place, &line);
     assert_ne!(id, stale);
     assert_eq!(propose(place, &line), id);

@@ -30,6 +30,7 @@ from .updates import Update, is_placeholder, read_update, title_of
 
 STATES = ("open", "executed", "rejected", "expired")
 PHASES = ("sealing", "copying", "dropping", "closed")
+ALL_VERSIONS = 2**64 - 1
 
 
 @dataclass(frozen=True)
@@ -198,6 +199,31 @@ class Closing:
         return stem[:-1] + bytes([stem[-1] + 1]) if stem else None
 
 
+@dataclass(frozen=True)
+class ClosingRequest:
+    """A request to close a prefix, which waits for consents."""
+
+    prefix: bytes
+    requested_by: Stamp
+    expires: datetime
+    agreed: tuple[str, ...]
+    """The companies that have consented."""
+    awaited: tuple[str, ...]
+    """The companies whose consent is missing."""
+    contents: str | None
+    """The digest of the records in hex, once the members have examined them all."""
+
+
+@dataclass(frozen=True)
+class Erasure:
+    """The erasure of a key's values after a closing had frozen it."""
+
+    key: bytes
+    version: int | None
+    """The last erased version, or None for all. In that case, the key may never have existed."""
+    erased_by: Stamp
+
+
 def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     """Fills `reads.items`, and returns the start of the next page."""
     tree, query, items = reads.tree, reads.query, reads.items
@@ -210,6 +236,10 @@ def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
         return reads.each_row(b"w", listed, query.key + b"/")
     if query.name == "closings":
         return reads.overlapping(b"z", read_closing)
+    if query.name == "closing-requests":
+        return reads.overlapping(b"b", read_closing_request)
+    if query.name == "erasures":
+        return reads.each_row(b"q", read_erasure)
     if query.name == "confidential":
         return confidential(reads)
     if query.name == "agreement":
@@ -355,6 +385,33 @@ def read_closing(prefix: bytes, body: bytes) -> Closing:
     rows = [(r.part(8).decode(), r.u(64), r.part(8).decode() or None) for _ in range(r.u(16))]
     copies = {name: where for name, _, where in rows}
     return Closing(prefix, closed_by, PHASES[phase], copies, forgettable=forgettable)
+
+
+def read_closing_request(prefix: bytes, body: bytes) -> ClosingRequest:
+    r = Reader(body)
+    requested_by = read_stamp(r)
+    r.part(8)  # The account that pays.
+    expires = time_of(r.u(64))
+    agreed = tuple(r.part(8).decode() for _ in range(r.u(16)))
+    awaited = tuple(r.part(8).decode() for _ in range(r.u(16)))
+
+    # Before format 7, the members examine no records, and the row ends here.
+    contents = None
+    if r.left:
+        digest_so_far = r.take(32).hex()
+        r.take(8)  # The height of the last write.
+        next_row = r.part()
+        contents = None if next_row else digest_so_far
+    r.end()
+    return ClosingRequest(prefix, requested_by, expires, agreed, awaited, contents)
+
+
+def read_erasure(key: bytes, row: Row) -> Erasure:
+    r = paid(row.body())
+    version = r.u(64)
+    erasure = Erasure(key, None if version == ALL_VERSIONS else version, read_stamp(r))
+    r.end()
+    return erasure
 
 
 def read_announced_key(body: bytes) -> AnnouncedKey:

@@ -26,8 +26,8 @@ FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreeme
 HISTORIES_TAG = 0x2E
 SIGNATURES_TAG = 0x2F
 AGREEMENT_TERMS_TAG = 0x34
-CLOSINGS = 0x2B
-"""The tag of the query `closings`, whose fields are those of `spaces`."""
+CLOSING_NAMES = {0x2B: "closings", 0x2C: "erasures", 0x2D: "closing-requests"}
+"""The queries about closings by their tags. Their fields are those of `spaces`."""
 MODES = ("change", "grow", "once")
 NAME_BYTES_MAX = 64
 HEAD_BYTES = 17
@@ -159,9 +159,9 @@ class Query:
             query = replace(query, version=r.u(64) if r.flag() else None, at=read_moment(r))
             r.end()
             return query._checked()
-        if kind == CLOSINGS - 0x20:
+        if data[0] in CLOSING_NAMES:
             spaces = u(8, 0x20 + NAMES.index("spaces"))
-            return replace(cls.from_bytes(spaces + data[1:]), name="closings")
+            return replace(cls.from_bytes(spaces + data[1:]), name=CLOSING_NAMES[data[0]])
         if 0 <= kind - len(NAMES) < len(FORMAT_3_NAMES):
             return cls._read_format_3(FORMAT_3_NAMES[kind - len(NAMES)], r)
         need(0 <= kind < len(NAMES), "the query is of an unknown kind")

@@ -6,8 +6,25 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from consortium import Difference, Entry, Genesis, Page, ProofError, Result, Value
+from consortium import (
+    ClosingRequest,
+    Difference,
+    Entry,
+    Erasure,
+    Genesis,
+    Page,
+    ProofError,
+    Result,
+    Stamp,
+    Value,
+)
+from consortium.crypto import digest
+from consortium.encoding import Reader, part, time_of, u
 from consortium.proofs import Header, check_state, signed_hash
+from consortium.tree import LEAF_NODE, WHOLE_ROW, NestedNodes
+
+STAMP = Stamp(7, time_of(70), "11" * 32, "alice")
+STORED_STAMP = u(64, 7, 70) + bytes.fromhex(STAMP.client) + part("alice", 8)
 
 
 def described(entry: Entry) -> str:
@@ -62,6 +79,47 @@ class Vectors(unittest.TestCase):
             page = checked(cases[name] | as_query)
             assert isinstance(page, Page)
             self.assertEqual(page.has_neighbours, has_neighbours, name)
+
+
+class Closings(unittest.TestCase):
+    def page(self, tag: int, prefix: str, limit: int, rows: dict[str, bytes]) -> Page[Any]:
+        """Verifies the proof of a query in a state whose tree is one leaf with `rows`."""
+        leaf = u(8, LEAF_NODE) + u(16, len(rows))
+        for key, body in rows.items():
+            leaf += u(8, WHOLE_ROW) + part(key, 16) + part(body, 16) + part("")
+        root = digest("map", b"state\0" + NestedNodes(Reader(leaf)).root)
+
+        query = u(8, tag) + part(prefix) + part("") + u(16, limit)
+        proof = b"\3" + digest("map", b"\7" + query) + part(query) + part("") + leaf
+        page = checked({"root": root.hex(), "proof": proof.hex()})
+        assert isinstance(page, Page)
+        return page
+
+    def test_erasures_are_listed_in_pages(self) -> None:
+        def row(version: int) -> bytes:
+            return part("alice", 8) + u(64, 200, version) + STORED_STAMP
+
+        rows = {"qa/1": row(3), "qa/2": row(2**64 - 1), "qa/3": row(1), "qb/1": row(1)}
+        page = self.page(0x2C, "a/", 2, rows)
+        self.assertEqual(page.items, (Erasure(b"a/1", 3, STAMP), Erasure(b"a/2", None, STAMP)))
+        self.assertEqual((page.query.name, page.next), ("erasures", b"a/3"))
+        with self.assertRaises(ProofError):
+            self.page(0x2C, "a/", 2, {"qa/1": row(3) + b"\0"})
+
+    def test_a_request_names_its_contents_once_they_are_examined(self) -> None:
+        names = u(16, 1) + part("alice", 8) + u(16, 2) + part("bob", 8) + part("carol", 8)
+        body = STORED_STAMP + part("alice", 8) + u(64, 900) + names
+        examined = bytes(32) + u(64, 5)
+        for rest, contents in (
+            (b"", None),
+            (examined + part("ea/7"), None),
+            (examined + part(""), "00" * 32),
+        ):
+            parties = ("alice",), ("bob", "carol")
+            request = ClosingRequest(b"a/", STAMP, time_of(900), *parties, contents)
+            for prefix in ("", "a/7"):
+                page = self.page(0x2D, prefix, 100, {"ba/": body + rest})
+                self.assertEqual((page.items, page.next), ((request,), None))
 
 
 class SharedSignature(unittest.TestCase):

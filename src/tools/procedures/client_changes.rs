@@ -58,7 +58,9 @@ impl Record {
         };
         let name = sha256(&[format!("{}/{subject}", self.client).as_bytes()]);
 
-        let directory = keystore.directory(DIRECTORY, chain).map_err(io::Error::other);
+        let directory = keystore
+            .directory(DIRECTORY, chain)
+            .map_err(io::Error::other);
         let directory = directory.map_err(FileError::at(keystore.folder()))?;
         let text = serde_json::json!(self).to_string();
         write_file(&directory.join(format!("{name}.json")), text.as_bytes())
@@ -92,7 +94,10 @@ fn read(directory: &Path) -> Result<BTreeMap<OsString, Record>, FileError> {
     for entry in entries.into_iter().flatten() {
         let entry = entry.map_err(FileError::at(directory))?;
         let path = entry.path();
-        if path.extension().is_some_and(|extension| extension == "json") {
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "json")
+        {
             let record = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
             records.insert(entry.file_name(), record.map_err(FileError::at(&path))?);
         }

@@ -215,7 +215,9 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
     // The successor lacks the proposal's result, but a retry still learns what has become of it.
     assert_eq!(alice(PROPOSE), agreement);
     shell.done(&format!("agreement accept {agreement} --as bob --dir bob"));
-    shell.0.says(&format!("{PROPOSE} --dir alice"), 1, "agreement_not_open");
+    shell
+        .0
+        .says(&format!("{PROPOSE} --dir alice"), 1, "agreement_not_open");
     assert_eq!(shell.done("get contracts/1 --dir bob"), "chairs");
     shell.0.says("get people/1 --dir alice", 1, "forgotten");
     assert_eq!(alice("get people/2"), "Grace");

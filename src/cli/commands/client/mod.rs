@@ -312,7 +312,8 @@ impl Member {
         };
 
         if let Some(key) = &changed.key {
-            self.record(targets, name, Change::Revoked(*key), changed.height).await;
+            self.record(targets, name, Change::Revoked(*key), changed.height)
+                .await;
             changed.remains = K::after_revocation(targets, self, key).await;
         }
 

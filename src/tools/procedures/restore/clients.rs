@@ -176,7 +176,10 @@ impl List {
                 }
                 (Change::Withdrawn(right), _) => taken.rights.push((name, right)),
                 (
-                    Change::Revoked(_) | Change::Replaced(_) | Change::Limit(_) | Change::Granted(_),
+                    Change::Revoked(_)
+                    | Change::Replaced(_)
+                    | Change::Limit(_)
+                    | Change::Granted(_),
                     _,
                 ) => {}
             }
@@ -192,7 +195,11 @@ fn client_of<'a>(member: &str, signer: &'a str) -> Option<&'a str> {
 
 impl<'a> RestoreClients<'a> {
     /// Fails if `request` concerns a key or a name that is neither listed nor the member's client.
-    pub async fn new(ledger: &'a Ledger, mut list: List, request: Request<'a>) -> Result<Self, Error> {
+    pub async fn new(
+        ledger: &'a Ledger,
+        mut list: List,
+        request: Request<'a>,
+    ) -> Result<Self, Error> {
         let member = request.member;
         let records = match request.keystore {
             Some(keystore) => client_changes::since_restored_state(keystore, &list.genesis)?,
@@ -343,7 +350,9 @@ impl Procedure for RestoreClients<'_> {
             }
             Step::Name(_) => self.name(name, signer).await,
             Step::RemoveFromList(_) => {
-                let List { dir, path, former, .. } = &mut self.list;
+                let List {
+                    dir, path, former, ..
+                } = &mut self.list;
                 former.0.remove(&signer);
                 Ok(as_owner(dir, || former.write(path))??)
             }

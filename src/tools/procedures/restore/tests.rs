@@ -177,7 +177,12 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
 
     let limited = set_limit(&old, identity, "near", Some(WriteLimit::READ_ONLY));
     limited.await.expect("a limit");
-    for (name, secret) in [("near", key(1)), ("remote", key(2)), ("revoked", key(3)), ("swapped", key(4))] {
+    for (name, secret) in [
+        ("near", key(1)),
+        ("remote", key(2)),
+        ("revoked", key(3)),
+        ("swapped", key(4)),
+    ] {
         let act = Act::ListClient(
             name.into(),
             NameRequest::make(&chain, member, name, &secret),
@@ -247,7 +252,11 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
         ("swapped", Change::Replaced(key(4).public()), UNKNOWN_HEIGHT),
     ] {
         let client = format!("{member}/{name}");
-        let record = Record { client, change, height };
+        let record = Record {
+            client,
+            change,
+            height,
+        };
         record.save(&keystore, &chain).expect("it is written");
     }
 
@@ -270,7 +279,12 @@ async fn an_interrupted_restore_and_the_return_of_its_clients_are_finished() {
             member,
             identity,
             keystore: Some(&keystore),
-            local: vec![local("near", key(1)), local("revoked-remote", key(2)), local("third", key(3)), local("fourth", key(4))],
+            local: vec![
+                local("near", key(1)),
+                local("revoked-remote", key(2)),
+                local("third", key(3)),
+                local("fourth", key(4)),
+            ],
             name_requests: Vec::new(),
             scoped: Vec::new(),
         };

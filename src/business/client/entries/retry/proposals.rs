@@ -18,7 +18,8 @@ use consortium_api::{ProblemCode, Submitted, Wait};
 use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_engine_client::unstable::{Trace, in_doubt, invalid};
 use consortium_records::{
-    Agreement, AgreementState, Condition, ConfidentialSpace, Operation, Proposal, Query, Transaction, Who, is_for_fields, sealed_epoch,
+    Agreement, AgreementState, Condition, ConfidentialSpace, Operation, Proposal, Query,
+    Transaction, Who, is_for_fields, sealed_epoch,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -339,9 +340,18 @@ impl Entries {
                 continue;
             };
 
-            if !space.as_ref().is_some_and(|space| key.starts_with(&space.prefix)) {
+            if !space
+                .as_ref()
+                .is_some_and(|space| key.starts_with(&space.prefix))
+            {
                 let query = Query::confidential(key.clone());
-                space = self.writer()?.client.query(query).await?.answer.confidential;
+                space = self
+                    .writer()?
+                    .client
+                    .query(query)
+                    .await?
+                    .answer
+                    .confidential;
             }
             if space.as_ref().is_some_and(|space| space.epoch != epoch) {
                 return Ok(false);
