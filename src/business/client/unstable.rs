@@ -8,6 +8,7 @@ pub use crate::entries::erasure_counts::erasure_condition;
 pub use crate::entries::figures::view_of;
 pub use crate::entries::follow::follower_of;
 pub use crate::entries::followed::FollowedRecords;
+pub use crate::entries::in_flight::{InFlight, WriteKind};
 pub use crate::entries::opened_change::step_opened;
 pub use crate::entries::preview::{DerivedRecord, derived_records};
 pub use crate::entries::queued::{Dependencies, QueuedError, QueuedWrite, check_queued_acceptance};

@@ -1,5 +1,7 @@
 //! Helpers for our own crates, which can change in any release.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use consortium_records::unstable::Measure;
 use consortium_rules::{Record, RuleSet};
@@ -39,6 +41,20 @@ pub fn private_inputs(rulebook: &Rulebook, space: &Space) -> Vec<Bytes> {
         }
     }
     prefixes
+}
+
+/// Returns the prefixes of the keys that the formulas and private rules of `space` can read.
+pub fn writer_reads(space: &Space) -> BTreeSet<Vec<u8>> {
+    let formulas = space.formulas.iter().flat_map(|formula| &formula.value);
+    let rules = formulas.chain(&space.private_rules);
+    let reads = rules.flat_map(|rule| rule.compiled.reads(&space.prefix));
+    reads.map(|read| read.prefix).collect()
+}
+
+/// Returns the prefixes of the keys that any rule of `space` can read, apart from encrypted parts.
+pub fn rule_reads(space: &Space) -> BTreeSet<Vec<u8>> {
+    let reads = space.whole_rules.reads(&space.prefix);
+    reads.into_iter().map(|read| read.prefix).collect()
 }
 
 /// Returns the rules that a record of `source` must meet for `total` to count it, as far as the

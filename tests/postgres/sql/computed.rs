@@ -1,6 +1,6 @@
 //! The outbox fills in computed fields, defaults and keys.
 
-use super::with_rulebook;
+use super::{Rig, with_rulebook};
 
 const RULEBOOK: &str = r#"
 edition = 2
@@ -79,4 +79,29 @@ fn requests_get_their_figures_and_keys_in_order() {
     rig.shows(months, "2026-12-01|7\n2027-02-01|4");
     rig.local("SELECT ledger.delete('h', 'moves/2026-12-31')");
     rig.shows(months, "2027-02-01|7");
+
+    independent_requests_share_a_block(&mut rig);
+}
+
+fn independent_requests_share_a_block(rig: &mut Rig) {
+    rig.local(
+        r#"BEGIN;
+        SELECT ledger.put('new' || n, 'orders/' || n, '{"sum":150}') FROM generate_series(1, 20) n;
+        SELECT ledger.put('many' || n, 'certificates/',
+            jsonb_build_object('order', n::text, 'gross', 100)) FROM generate_series(1, 20) n;
+        SELECT ledger.put('over', 'certificates/', '{"order":"20","gross":100}');
+        SELECT ledger.set('raise', 'orders/20', '{"sum":200,"percent":10}');
+        SELECT ledger.put('within', 'certificates/', '{"order":"20","gross":100}');
+        COMMIT"#,
+    );
+    let last = "over|rejected|invalid_record\nraise|executed|\nwithin|executed|";
+    let outcomes = rig.settled();
+    assert!(outcomes.ends_with(last), "{outcomes}");
+
+    let blocks = "SELECT count(*), count(DISTINCT height) FROM consortium.requests
+        WHERE id LIKE 'many%' AND state = 'executed'";
+    assert_eq!(rig.local(blocks), "20|1");
+    let figures = "SELECT string_agg(retention::text, ' ' ORDER BY key) FROM ledger.certificates
+        WHERE key LIKE 'certificates/20/%'";
+    rig.shows(figures, "5.00 10.00");
 }

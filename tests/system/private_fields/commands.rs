@@ -1,6 +1,8 @@
 //! Reading and writing records with private fields on the command line.
 
-use serde_json::json;
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
 
 use super::shell::{Shell, assert_contains, assert_lacks, invoice};
 use crate::support::err;
@@ -22,6 +24,69 @@ fn the_commands_work_with_whole_records() {
 
     // This must be last, because a member that has a token rejects requests without one.
     a_token_for_one_prefix_cannot_accept_a_set(&shell);
+}
+
+const ORDERS: &str = r#"
+edition = 2
+members = ["alice", "bob", "carol"]
+
+[spaces.orders]
+owner = "alice"
+fields.seller = { type = "member", fixed = true }
+fields.buyer = { type = "member", fixed = true }
+fields.quantity = "integer"
+totals.delivered = { sum = "invoices.quantity" }
+rules = { "no more is delivered than was ordered" = "delivered <= quantity" }
+
+[spaces.invoices]
+owner = "alice"
+writers = ["order.seller"]
+key = "{order}/{number}"
+deletable = false
+fields.order = { refers_to = "orders" }
+fields.number = { type = "integer", default = "next" }
+fields.quantity = { type = "integer", fixed = true }
+fields.left = { type = "integer", computed = "order.quantity - order.delivered - quantity" }
+fields.net = { type = "integer", readers = ["order.seller", "order.buyer"] }
+"#;
+
+#[test]
+fn a_line_waits_only_for_the_lines_that_it_depends_on() {
+    const COUNT: usize = 40;
+    let shell = Shell::start();
+    shell.adopt(ORDERS);
+
+    let put = |key: &str, record: Value| {
+        json!({"put": {"key": key, "value": record.to_string()}}).to_string() + "\n"
+    };
+    let order = |number: usize, quantity: u32| {
+        let record = json!({"seller": "alice", "buyer": "bob", "quantity": quantity});
+        put(&format!("orders/{number}"), record)
+    };
+    let delivery = |number: usize| {
+        let record = json!({"order": number.to_string(), "quantity": 2, "net": 30});
+        put("invoices/", record)
+    };
+
+    let mut lines = Vec::from_iter((1..=COUNT).map(|number| order(number, 10)));
+    lines.extend((1..=COUNT).map(delivery));
+    lines.extend([delivery(COUNT), delivery(COUNT)]);
+    lines.extend([order(COUNT, 100), delivery(COUNT)]);
+    let (printed, _) = shell.feed("submit --as alice -o json -", &lines.concat(), 0);
+
+    let mut heights = BTreeSet::new();
+    for (number, line) in (1..=COUNT).zip(printed.lines().skip(COUNT)) {
+        let result: Value = serde_json::from_str(line).expect(line);
+        assert_eq!(result["new_keys"], json!([format!("invoices/{number}/1")]));
+        heights.insert(result["height"].to_string());
+    }
+    assert_eq!(printed.lines().count(), lines.len());
+    assert!(heights.len() <= COUNT / 2, "{heights:?}");
+
+    for (number, left) in (1..).zip([8, 6, 4, 92]) {
+        let get = format!("get invoices/{COUNT}/{number} --as bob");
+        shell.says(&get, 0, &[&format!("\"left\":{left}")]);
+    }
 }
 
 fn each_company_sees_its_own_fields(shell: &Shell) {

@@ -82,7 +82,7 @@ use self::reader::{Fetching, Reader};
 pub use self::record_proof::RecordProof;
 use self::records::Depth;
 pub use self::records::ErasableParts;
-pub(crate) use self::records::{followed, preview, queued};
+pub(crate) use self::records::{followed, in_flight, preview, queued};
 use self::source::Origin;
 pub use self::source::{SaltedValue, Source};
 pub use self::write::{PendingWrite, Written};

@@ -15,6 +15,7 @@ use consortium_cli::commands::submit::Answer;
 use consortium_cli::commands::submit::lines::{Prepared, Sender, Unchecked, keys_in_kv};
 use consortium_cli::shell::failure::Failure;
 use consortium_client::entries::{Checked, Error};
+use consortium_client::unstable::{InFlight, WriteKind};
 use consortium_client::{Client, ClientError, Keystore};
 use consortium_records::{Condition, Operation};
 use tokio::time::sleep;
@@ -50,16 +51,18 @@ impl Sender for LineWriter {
             line.read_at,
             line.is_busy,
         );
-        let (has_secrets, is_alone) = match checked.await {
-            Ok((checked, is_alone)) => (has_secrets(&checked), is_alone),
+        let (needs_keys, is_alone) = match checked.await {
+            // `InFlight` has compared its keys, including those that a template gives.
+            Ok((checked, is_alone)) if checked.needs_plan() => (false, is_alone),
+            // A line with a secret value can be overtaken while it is uploaded or sealed again.
+            Ok((checked, is_alone)) => (has_secrets(&checked) || line.id.is_some(), is_alone),
             // The line may be a retry, which only its submission can tell.
             Err(_) if line.id.is_some() => (false, true),
             Err(failure) => return Err(failure),
         };
 
-        // A line with a secret value can be overtaken while it is uploaded or sealed again.
         let mut keys = Vec::new();
-        if has_secrets || line.id.is_some() {
+        if needs_keys {
             keys = keys_of(line.operation);
         }
         Ok(Prepared {
@@ -94,6 +97,7 @@ pub(super) struct LineCheck {
     follows_space_change: bool,
     was_confidential: bool,
     was_forgettable: bool,
+    in_flight: InFlight,
 }
 
 impl LineCheck {
@@ -107,6 +111,10 @@ impl LineCheck {
         read_at: Option<Instant>,
         is_busy: bool,
     ) -> Result<(Checked, bool), Failure> {
+        if !is_busy {
+            self.in_flight = InFlight::default();
+        }
+
         let is_first = self.expired_at.is_none();
         if self.follows_space_change || read_at >= self.expired_at {
             let is_recent = |last: &Instant| is_busy && last.elapsed() < LOOKUP_INTERVAL;
@@ -149,8 +157,17 @@ impl LineCheck {
         // For a condition on a secret value, the client must first read the current one.
         let needs_value = has_secrets(&checked) && expects_value(operation);
 
-        // A record with private or derived fields depends on what the earlier lines have written.
-        let is_alone = is_mixed || self.follows_space_change || needs_value || checked.needs_plan();
+        // Concurrent records with private or derived fields are sent as soon as each is planned.
+        let kind = if checked.needs_plan() {
+            WriteKind::Unordered
+        } else {
+            WriteKind::Plain
+        };
+        let is_held_up = self.in_flight.holds_up(&writer.entries, operation, kind);
+        let is_held_up = is_held_up.await;
+        self.in_flight.add(operation.clone(), kind);
+
+        let is_alone = is_mixed || self.follows_space_change || needs_value || is_held_up;
         Ok((checked, is_alone))
     }
 }

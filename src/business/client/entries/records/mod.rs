@@ -17,6 +17,7 @@ mod facts;
 pub(crate) mod followed;
 mod group;
 mod history;
+pub(crate) mod in_flight;
 mod inputs;
 mod moved;
 mod numbers;

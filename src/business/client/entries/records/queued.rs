@@ -56,10 +56,10 @@ pub struct QueuedWrite<'a> {
 /// The data that a write reads before it is signed. Earlier writes to it must execute first.
 #[derive(Clone, Copy, Debug)]
 pub struct Dependencies {
-    /// Whether it reads the records that it writes, or the counts of their erasures.
-    pub reads_records: bool,
-    /// Whether it fills in fields, which can depend on any record and on the keys that exist.
-    pub derives_fields: bool,
+    /// Whether it reads the versions of the keys that it writes, or the counts of their erasures.
+    pub reads_versions: bool,
+    /// Whether it has private or derived fields, for which `InFlight` knows what it reads.
+    pub is_planned: bool,
     /// Whether it has a condition on another value, which the client checks if that is secret.
     pub compares_values: bool,
 }
@@ -72,20 +72,19 @@ impl QueuedWrite<'_> {
     pub async fn dependencies(&self) -> Result<Dependencies, Error> {
         // Sealing checks the spaces of confidential keys, so they are spared the guard's requests.
         let mut marked = BTreeSet::new();
-        let mut derives_fields = false;
+        let mut is_planned = false;
         if !is_private_write(&self.operation) {
             let client = &self.entries.writer()?.client;
             let inspected = client.inspect_fully(&self.operation).await?;
+            is_planned = inspected.needs_plan();
             marked = inspected.with_private_fields;
-            derives_fields = inspected.has_derived_fields;
         }
 
         let conditions = transaction_of(&self.operation).conditions;
         Ok(Dependencies {
-            reads_records: !marked.is_empty()
-                || is_proposal(&self.operation)
+            reads_versions: is_proposal(&self.operation)
                 || self.rewrites_erased_before_us.is_some(),
-            derives_fields,
+            is_planned,
             compares_values: conditions.iter().any(|(key, condition)| {
                 matches!(condition, Condition::Value(_)) && !is_marked(&marked, key)
             }),

@@ -6,7 +6,9 @@
 //! The ledger keeps the order within a group, and a group follows only once all earlier requests
 //! have a proved result. Only a request that must be prepared again can be overtaken. If it is
 //! encrypted, its group therefore has no later request for any of its keys, and if it relies on a
-//! total, none at all. A request that waits for a person is skipped, as `holds` describes.
+//! total, none whose order could matter. `InFlight` decides that, and also ends a group before a
+//! request that is planned from what the group can change. A request that waits for a person is
+//! skipped, as `holds` describes.
 //!
 //! A request that cannot be sent is not simply marked as rejected, because a faulty member may hold
 //! an earlier attempt. An empty operation is sent under its number instead.
@@ -25,7 +27,7 @@ use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, PreparedWrite, private_keys};
 use consortium_client::entries::Entries;
-use consortium_client::unstable::has_lost_race;
+use consortium_client::unstable::{InFlight, has_lost_race};
 use consortium_health::{Reading, Task};
 use tokio::time::sleep;
 
@@ -73,7 +75,7 @@ struct Sender<'a> {
     entries: Entries,
     client: Session,
     group_bytes_max: usize,
-    /// The lowest height at which agreements are looked up.
+    /// The lowest height at which records and agreements are read.
     floor: u64,
     expiry: u64,
     /// A certified height and the number of events up to it, which the outbox may not have reached.
@@ -301,11 +303,10 @@ impl<'a> Sender<'a> {
         self.is_fresh = false;
 
         let mut group = Group::default();
+        let mut in_flight = InFlight::default();
         for request in requests {
-            let prepared = self.prepare(request, is_waiting).await?;
-            let is_last = matches!(prepared, Prepared::SendLast(_));
-            let write = match prepared {
-                Prepared::Send(write) | Prepared::SendLast(write) => write,
+            let write = match self.prepare(request, is_waiting, &mut in_flight).await? {
+                Prepared::Send(write) => write,
                 Prepared::Held => continue,
                 Prepared::AfterEarlier => {
                     let next = self.submit(group).await?;
@@ -317,7 +318,9 @@ impl<'a> Sender<'a> {
             let mut keys = private_keys(&operation);
             let is_confidential = !keys.is_empty();
             if is_confidential || !group.confidential_keys.is_empty() {
-                keys.extend(request.keys());
+                // A key that is only a space's prefix stands for a new record.
+                let named = request.keys().into_iter();
+                keys.extend(named.filter(|key| !key.ends_with(b"/")));
             }
 
             let bytes = TRANSACTION_BYTES + operation.len();
@@ -343,9 +346,6 @@ impl<'a> Sender<'a> {
             });
             group.writes.push(write);
             is_waiting = true;
-            if is_last {
-                break;
-            }
         }
 
         Ok(self.submit(group).await?.unwrap_or(Next::Nothing))
@@ -392,6 +392,7 @@ impl<'a> Sender<'a> {
                         .as_ref()
                         .is_some_and(|result| !has_lost_race(&sent.operation, result)) =>
                 {
+                    self.floor = self.floor.max(outcome.height.0);
                     self.executed.insert(*name);
                     self.suspects.remove(name);
                     self.plan.report.record(Task::Send, Reading::Settled);

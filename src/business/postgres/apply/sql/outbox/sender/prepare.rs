@@ -4,6 +4,7 @@ use bytes::Bytes;
 use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, PreparedWrite};
 use consortium_client::entries::{Content, Entry, Unreadable};
+use consortium_client::unstable::{InFlight, WriteKind};
 use consortium_records::unstable::is_total_key;
 
 use super::Sender;
@@ -19,22 +20,22 @@ use crate::statements::Statements;
 /// What to do with a request now.
 pub(super) enum Prepared {
     Send(PreparedWrite),
-    /// The operation may have to be planned again, so no later request may share its group.
-    SendLast(PreparedWrite),
     /// The operation depends on earlier requests, which are not settled yet.
     AfterEarlier,
     Held,
 }
 
 impl Sender<'_> {
-    /// Decides what to sign for a request. `is_waiting` says that earlier ones are not settled.
+    /// Decides what to sign for a request, and adds that to the writes `in_flight`. `is_waiting`
+    /// says that earlier requests are not settled.
     pub(super) async fn prepare(
         &mut self,
         request: &Request,
         is_waiting: bool,
+        in_flight: &mut InFlight,
     ) -> Result<Prepared, Halt> {
         match request.status {
-            Status::Cancelled => return Ok(Prepared::Send(empty_operation().into())),
+            Status::Cancelled => return Ok(send_empty(in_flight)),
             Status::Unknown => return Ok(self.hold(request)),
             Status::Ready | Status::Waiting => {}
         }
@@ -47,10 +48,10 @@ impl Sender<'_> {
         loop {
             if let Some(UnsentReason { code, message }) = &refusal {
                 self.note(request, Some((code, message))).await?;
-                return Ok(Prepared::Send(empty_operation().into()));
+                return Ok(send_empty(in_flight));
             }
 
-            match self.try_to_prepare(request, is_waiting).await {
+            match self.try_to_prepare(request, is_waiting, in_flight).await {
                 Ok(Prepared::AfterEarlier) => return Ok(Prepared::AfterEarlier),
                 Ok(prepared) => {
                     if request.status == Status::Waiting {
@@ -124,6 +125,7 @@ impl Sender<'_> {
         &self,
         request: &Request,
         is_waiting: bool,
+        in_flight: &mut InFlight,
     ) -> Result<Prepared, Unsent> {
         // These requests read the record, which an earlier one may be about to write.
         let expected = request.expected_json();
@@ -139,6 +141,7 @@ impl Sender<'_> {
             && let Some(erasure) = self.forget_parts(request).await?
         {
             let prepared = self.keyring.prepare(erasure, &request.seed).await?;
+            in_flight.add_unknown();
             return Ok(Prepared::Send(prepared));
         }
 
@@ -160,10 +163,21 @@ impl Sender<'_> {
 
         let write = request.queued(plain, self.keyring, &self.entries);
         let depends = write.dependencies().await?;
-        if depends.reads_records || depends.derives_fields {
-            if is_waiting && (depends.derives_fields || self.follows_write(request).await?) {
-                return Ok(Prepared::AfterEarlier);
-            }
+        let mut kind = if depends.is_planned {
+            WriteKind::Planned
+        } else {
+            WriteKind::Plain
+        };
+        let is_held_up = in_flight.holds_up(&self.entries, &write.operation, kind);
+        if Box::pin(is_held_up).await
+            || is_waiting && has_guards
+            || is_waiting && depends.reads_versions && self.follows_write(request).await?
+        {
+            return Ok(Prepared::AfterEarlier);
+        }
+
+        let reads_ledger = depends.is_planned || depends.reads_versions;
+        if reads_ledger {
             self.entries.include(Height(self.floor));
         }
 
@@ -171,8 +185,8 @@ impl Sender<'_> {
         let may_change = match &prepared {
             // The client itself compares a value that the members cannot see.
             Ok(prepared) => depends.compares_values && prepared.operation != write.operation,
-            // A private rule can read another record, which an earlier request may write.
-            Err(Unsent::Refused(_)) => depends.compares_values || depends.reads_records,
+            // A dry run can fail for want of a record that an earlier request writes.
+            Err(Unsent::Refused(_)) => depends.compares_values || reads_ledger,
             Err(Unsent::Blocked(_) | Unsent::Failed(_)) => depends.compares_values,
         };
         if is_waiting && may_change {
@@ -182,11 +196,11 @@ impl Sender<'_> {
 
         let conditions = transaction_of(&prepared.operation).conditions;
         let may_lose_race = has_guards || conditions.iter().any(|(key, _)| is_total_key(key));
-        Ok(match (may_lose_race, is_waiting) {
-            (false, _) => Prepared::Send(prepared),
-            (true, false) => Prepared::SendLast(prepared),
-            (true, true) => Prepared::AfterEarlier,
-        })
+        if may_lose_race {
+            kind = WriteKind::Unordered;
+        }
+        in_flight.add(write.operation, kind);
+        Ok(Prepared::Send(prepared))
     }
 
     /// Returns whether an earlier request that may write a key of `request` is on its way.
@@ -222,4 +236,10 @@ impl Sender<'_> {
         let is_equal = is_equal.map_err(Halt::from)?;
         Ok(if is_equal { stored.into() } else { expected })
     }
+}
+
+/// Sends an empty operation in place of a request, whose earlier attempt may still execute instead.
+fn send_empty(in_flight: &mut InFlight) -> Prepared {
+    in_flight.add_unknown();
+    Prepared::Send(empty_operation().into())
 }
