@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Error;
 use crate::confidential::{Fetched, Pages, Verified};
+use crate::read::shared_queries::SharedQueries;
 use crate::{
     AskError, CertifiedValue, Client, ClientError, Members, Page, TrustRoot, closing_query,
     dropped_at,
@@ -66,6 +67,7 @@ pub(super) struct Live {
     pub(super) pages: Verified,
     /// The client, whose other calls also learn how far the chain has come.
     client: Option<Client>,
+    queries: SharedQueries,
     /// A number of transactions that the members have executed, but may not have certified yet.
     executed: AtomicU64,
 }
@@ -105,11 +107,8 @@ impl Live {
         let read = |floor: Height| async move {
             let known = floor.max(known);
             let query = query.clone();
-            if let Some(client) = &self.client
-                && is_shared
-            {
-                let shared = &client.shared.queries;
-                return shared.query_since(members, known, query, rules).await;
+            if is_shared {
+                return self.queries.query_since(members, known, query, rules).await;
             }
             members.query_since(known, query, rules).await
         };
@@ -179,6 +178,7 @@ impl Origin {
         Self::Members(Arc::new(Live {
             pages: Verified::new(members, trust),
             client: None,
+            queries: SharedQueries::new(),
             executed: AtomicU64::new(0),
         }))
     }
@@ -190,6 +190,7 @@ impl Origin {
         Self::Members(Arc::new(Live {
             pages: Verified::new(members, shared.rules.clone()),
             client: Some(client.clone()),
+            queries: shared.queries.clone(),
             executed: AtomicU64::new(0),
         }))
     }
@@ -372,6 +373,10 @@ impl Pages for Origin {
     type Error = Error;
 
     async fn first(&self, query: Query) -> Result<Page, Error> {
+        // Values that are opened at the same time all ask for their spaces and grants.
+        if matches!(query, Query::Spaces(_) | Query::Confidential { .. }) {
+            return self.shared_page(query).await;
+        }
         self.page(query).await
     }
 

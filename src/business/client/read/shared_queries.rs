@@ -1,4 +1,4 @@
-//! Answers the concurrent queries of writes from one state, under one attestation.
+//! Answers concurrent queries from one state, under one attestation.
 //!
 //! Signing and verifying the attestations of a current read costs more than a small proof does. A
 //! write needs several such proofs, and so do the writes beside it, so they share a request to
@@ -12,24 +12,25 @@ use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_engine_client::unstable::{
-    Answers, Attested, BATCH_MAX, Batcher, PATH_BYTES_MAX, ProofReader, Prover, Request, State,
+    Answers, Attested, Batcher, PATH_BYTES_MAX, ProofReader, Prover, Request, State,
     is_about_route, malformed,
 };
 use consortium_records::Query;
+use futures_util::future::join_all;
 use futures_util::{FutureExt, TryFutureExt};
 
 use crate::{AskError, Members, Page, Proved, TrustRoot};
 
 /// The time after which the queries of a batch are read alone instead.
 const BATCH_LIMIT: Duration = Duration::from_secs(2);
-/// The longest query that is shared, so that a full batch fits into a URL in hex.
-const QUERY_BYTES_MAX: usize = PATH_BYTES_MAX / BATCH_MAX / 2 - 1;
+/// The longest query that is shared, so that eight of them fit into a URL in hex.
+const QUERY_BYTES_MAX: usize = PATH_BYTES_MAX / 8 / 2 - 1;
 
-/// The queries that the writes of one client are waiting for, each with its encoding.
+/// The queries that the calls of one client are waiting for, each with its encoding.
 #[derive(Clone)]
 pub(crate) struct SharedQueries(Arc<Batcher<(Query, Bytes), Result<Page, AskError>>>);
 
-/// One page for each query of a batch, all from the same state.
+/// One page for each query of a request, all from the same state.
 struct Pages(Vec<Page>);
 
 impl Proved for Pages {
@@ -72,21 +73,38 @@ async fn read_together(
     queries: Vec<(Query, Bytes)>,
 ) -> Answers<Result<Page, AskError>> {
     let limit = BATCH_LIMIT.min(members.limit() / 4);
-    let reader = ProofReader::new(&members.with_limit(limit), &rules);
-    let lacks_route = AtomicBool::new(false);
-    let prove = |request| {
-        prove_pages(&reader.prover, request, &queries).inspect_err(|error| {
-            lacks_route.fetch_or(is_about_route(error), Ordering::Relaxed);
-        })
-    };
+    let reader = &ProofReader::new(&members.with_limit(limit), &rules);
+    let lacks_route = &AtomicBool::new(false);
 
-    let each = match reader.read(State::Newest(Height(0)), prove).await {
-        Ok(Pages(pages)) => pages.into_iter().map(Ok).map(Some).collect(),
-        Err(_) => Vec::new(),
-    };
+    let mut distinct = queries.clone();
+    distinct.sort_by(|(_, one), (_, other)| one.cmp(other));
+    distinct.dedup();
+
+    // Long queries, such as those for the parts of records, need several URLs.
+    let longest = distinct.iter().map(|(_, encoded)| encoded.len()).max();
+    let queries_per_url = PATH_BYTES_MAX / 2 / (longest.unwrap_or(0) + 1);
+    let mut reads = Vec::new();
+    for asked in distinct.chunks(queries_per_url) {
+        let prove = move |request| {
+            prove_pages(&reader.prover, request, asked).inspect_err(move |error| {
+                lacks_route.fetch_or(is_about_route(error), Ordering::Relaxed);
+            })
+        };
+        reads.push(reader.read(State::Newest(Height(0)), prove).boxed());
+    }
+
+    let mut pages = Vec::new();
+    for Pages(proved) in join_all(reads).await.into_iter().flatten() {
+        pages.extend(proved);
+    }
+    let mut each = Vec::new();
+    for (query, _) in &queries {
+        let page = pages.iter().find(|page| page.query == *query);
+        each.push(page.cloned().map(Ok));
+    }
     Answers {
         each,
-        lacks_route: lacks_route.into_inner(),
+        lacks_route: lacks_route.load(Ordering::Relaxed),
     }
 }
 
