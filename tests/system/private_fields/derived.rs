@@ -70,6 +70,7 @@ async fn writers_fill_in_records_and_keep_within_a_private_limit() {
     concurrent_writers_do_not_pass_the_limit_together(&alice, &bob).await;
     open_agreements_are_checked_when_they_are_accepted(&alice, &bob, &carol).await;
     a_public_record_is_computed_again_if_its_input_changes(&ledger, &alice).await;
+    records_are_computed_from_others_of_their_transaction(&alice).await;
 
     // Bob cannot read the budget, so he cannot tell whether he would exceed it.
     let expense = bob.entries.write("expenses/", claim("A", 11)).await;
@@ -212,6 +213,22 @@ async fn open_agreements_are_checked_when_they_are_accepted(
     bob.entries.accept(&first).await.expect("an acceptance");
     assert_refused(carol.entries.accept(&second).await, "has changed since");
     assert_eq!(totals(alice, "orders/C").await[0].as_deref(), Some("600"));
+}
+
+/// One claim precedes its order and one follows it. The first order exists with another limit.
+async fn records_are_computed_from_others_of_their_transaction(alice: &Company) {
+    let order = |limit: i64| json!({"payer": "alice", "payee": "bob", "limit": limit}).to_string();
+    let written = alice.entries.write("orders/D", order(10)).await;
+    written.expect("an order");
+
+    let all = Transaction::default()
+        .put("claims/D/1", claim("D", 20))
+        .put("orders/D", order(500))
+        .put("orders/E", order(700))
+        .put("claims/E/1", claim("E", 30));
+    alice.entries.transact(all).await.expect("four records");
+    assert_eq!(alice.record("claims/D/1").await["left"], 480);
+    assert_eq!(alice.record("claims/E/1").await["left"], 670);
 }
 
 async fn a_public_record_is_computed_again_if_its_input_changes(

@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use consortium::application::records::Transaction;
+use consortium::application::records::{Transaction, Update};
 use serde_json::{Value, json};
 
 use super::breaches::{RULEBOOK, billed, spoil, write};
 use super::companies::{Companies, Company, assert_refused};
+use super::guards::propose;
 
 const CERTIFICATES: &str = r#"
 edition = 2
@@ -41,6 +42,8 @@ const LARGE: usize = 600;
 /// requests by this many. Reading the further pages of a large total would add at least seven.
 const REQUESTS_SPREAD: usize = 4;
 const BILLS_PER_TRANSACTION: usize = 50;
+/// The records of a transaction whose requests are counted, which is as many as an import takes.
+const RECORDS: usize = 64;
 
 /// Returns the number of requests that the members answer during `work`.
 async fn cost(ledger: &Companies, work: impl Future<Output = ()>) -> usize {
@@ -104,6 +107,73 @@ async fn fill(company: &Company, order: &str, count: usize) {
         }
         company.entries.transact(bills).await.expect("bills");
     }
+}
+
+/// Fails if `work` takes as many requests as one read for each record, which asks two members.
+async fn assert_shares_requests(ledger: &Companies, what: &str, work: impl Future<Output = ()>) {
+    let requests = cost(ledger, Box::pin(work)).await;
+    println!("{what}: {requests} requests");
+    assert!(requests < 2 * RECORDS, "{what}: {requests} requests");
+}
+
+#[tokio::test]
+async fn many_records_share_the_requests_for_their_inputs() {
+    let ledger = Companies::with_rulebook(RULEBOOK);
+    let [alice, bob] = ["alice", "bob"].map(|name| ledger.identity(name));
+
+    // Each bill has an order of its own, and the agreement adds all its bills to the first.
+    let mut orders = Transaction::default();
+    let mut bills = Transaction::default();
+    let mut terms = Transaction::default();
+    for number in 10..10 + RECORDS {
+        let order = number.to_string();
+        let fields = json!({"buyer": "bob", "cap": 1000});
+        orders = orders.put(format!("orders/{order}"), fields.to_string());
+        let net = number as i64;
+        bills = bills.put(format!("bills/{order}/1"), bill(&order, 1, net).to_string());
+        terms = terms.put(
+            format!("bills/10/{number}"),
+            bill("10", number, 1).to_string(),
+        );
+    }
+    alice.entries.transact(orders).await.expect("orders");
+
+    let transact = async {
+        alice.entries.transact(bills).await.expect("bills");
+    };
+    assert_shares_requests(&ledger, "a transaction", transact).await;
+
+    let list_totals = async {
+        let listed = bob.entries.list_totals(b"orders/", None).await;
+        let listed = listed.expect("totals").into_iter();
+        let sums = Vec::from_iter(listed.map(|(_, mut figures)| figures.remove(0).1));
+        let expected = (10..10 + RECORDS).map(|net| Some(net.to_string()));
+        assert_eq!(sums, Vec::from_iter(expected));
+    };
+    assert_shares_requests(&ledger, "the totals", list_totals).await;
+
+    let mut agreement = None;
+    let proposal = async {
+        let proposed = propose(&alice, &["bob"], Update::from(terms)).await;
+        agreement = Some(proposed.expect("a proposal"));
+    };
+    assert_shares_requests(&ledger, "a proposal", proposal).await;
+    let agreement = agreement.expect("it was proposed");
+
+    // If an input changes after the check, the next round reads it again.
+    let opened = bob.entries.open_agreement(&agreement).await.expect("terms");
+    let entries = &bob.entries;
+    let checked = entries.check_acceptance(&agreement, opened.ordinary_terms());
+    let stale = checked.await.expect("terms within the cap");
+    write(&alice, "orders/10", json!({"buyer": "bob", "cap": 73})).await;
+    assert_refused(stale.submit(None).await, "capped");
+    write(&alice, "orders/10", json!({"buyer": "bob", "cap": 74})).await;
+
+    let accept = async {
+        bob.entries.accept(&agreement).await.expect("an acceptance");
+    };
+    assert_shares_requests(&ledger, "an acceptance", accept).await;
+    assert_eq!(billed(&alice, "orders/10").await.as_deref(), Some("74"));
 }
 
 /// Returns the fewest requests with which a bill of alice is written, because a write sometimes

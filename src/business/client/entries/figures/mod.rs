@@ -31,6 +31,11 @@ pub fn view_of(entry: &Entry) -> View {
     }
 }
 
+/// Returns whether a figure of `space` needs its record, besides the totals.
+fn has_formula_over_fields(space: &Space) -> bool {
+    space.figures.iter().any(|figure| !figure.fields.is_empty())
+}
+
 impl Entries {
     /// Returns the name and the value of each total of the record `key`, in the order of the
     /// rulebook. That includes the formulas over totals, and each cell, such as `balance.eur`.
@@ -84,9 +89,15 @@ impl Entries {
             ));
         };
 
+        // Opening a record checks its private rules, which can take requests for each one.
+        let mut listing = if has_formula_over_fields(space) {
+            self.list(prefix).await?
+        } else {
+            self.with_stored_records().list(prefix).await?
+        };
+
         let mut keys = Vec::new();
         let mut records = Vec::new();
-        let mut listing = self.list(prefix).await?;
         while let Some(entry) = listing.next().await? {
             if entry.content == Content::Closed {
                 return Err(entry.no_value());
@@ -116,7 +127,7 @@ impl Entries {
         };
 
         let mut record = View::Unknown;
-        if space.figures.iter().any(|figure| !figure.fields.is_empty()) {
+        if has_formula_over_fields(space) {
             record = view_of(&self.read(key).await?);
         }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consortium_records::unstable::{CELL_SEPARATOR, INCOMPLETE_TOTALS, incomplete_key_of};
 use consortium_records::{Answer, LIMIT_MAX, Query, Range};
 use consortium_rulebook::{Month, Rulebook, Space, SpaceTotal, Tallies, Tally};
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::entries::listing::FETCHES_MAX;
 use crate::entries::{Entries, Error};
@@ -177,13 +177,7 @@ impl Entries {
                 .map(|&group| [prefix.as_bytes(), group].concat()),
         );
 
-        let mut reads = Vec::new();
-        for key in &keys {
-            reads.push(self.private_total(rulebook, key).boxed());
-        }
-        let values = stream::iter(reads).buffered(FETCHES_MAX);
-        let values: Vec<Option<Bytes>> = values.try_collect().await?;
-
+        let values = self.private_totals(rulebook, &keys).await?;
         for ((group, key), value) in groups.iter().zip(&keys).zip(values) {
             match (str::from_utf8(group), value) {
                 (Ok(_), Some(value)) => tallies.add_entry(declared, key, &value),

@@ -8,15 +8,16 @@ use consortium_crypto::PublicKey;
 use consortium_records::{
     Agreement, FieldSet, Mode, Operation, Stamp, Transaction, Update, record_of_part,
 };
-use consortium_rulebook::{Group, Mismatch, Rulebook};
+use consortium_rulebook::{Group, Mismatch, Rulebook, Space};
 
 use super::checkers::affects_limit;
 use super::may_have_parts;
-use super::open::{Opening, Record, read_boxed};
-use super::pending::Effect;
+use super::open::{Opening, Record};
+use super::pending::{Current, Effect};
 use super::rulebooks::FUTURE;
 use super::rules::Pending;
 use super::seen::Seen;
+use super::together::in_batches;
 use crate::entries::reader::Stored;
 use crate::entries::{Entries, Error, Hidden, HiddenField};
 
@@ -83,7 +84,7 @@ impl Entries {
         agreement: &Agreement,
         opened: &Transaction,
     ) -> Result<Vec<(Bytes, u64)>, Error> {
-        let opening = self.new_opening();
+        let opening = self.with_new_facts()?.new_opening();
         let terms = agreement.ordinary_terms();
         let records = opening.proposed(terms, &agreement.proposer.client).await?;
         self.refuse_erased(terms).await?;
@@ -114,17 +115,13 @@ impl Entries {
                 limited.push((key.clone(), opening.current(key, None).await?.record));
             }
         }
+
+        let mut reads = Vec::new();
         for (key, record) in &records {
-            let current = opening.current(key, None).await?;
+            reads.push(opening.replaced_by(key, record, &agreement.proposer));
+        }
+        for ((key, record), current) in records.iter().zip(in_batches(reads).await?) {
             let is_rewritten = record.references != current.record.references;
-            if is_rewritten {
-                opening
-                    .require_same_groups(key, &agreement.proposer, &current.record)
-                    .await?;
-                opening
-                    .require_readable(key, record, &current.record)
-                    .await?;
-            }
             if is_rewritten || affects_some_limit(&rulebook, key, &current.seen(), &record.seen()) {
                 limited.push((key.clone(), record.clone()));
             }
@@ -140,11 +137,9 @@ impl Entries {
             .check_pending(&mut pending, writes, opened, &signers)
             .await?;
         opening.save_sums(&pending).await;
-        for (key, record) in &limited {
-            opening
-                .guard_unseen_totals(key, record, agreement, &pending)
-                .await?;
-        }
+        opening
+            .guard_unseen_totals(&limited, agreement, &pending)
+            .await?;
         Ok(pending.guards())
     }
 
@@ -168,28 +163,54 @@ impl Entries {
 }
 
 impl Opening {
+    /// Returns the record that the `proposal` replaces with `new`. Fails if the new parts have the
+    /// wrong groups or do not open.
+    #[crate::compiled_once]
+    async fn replaced_by(
+        &self,
+        key: &Bytes,
+        new: &Record,
+        proposal: &Stamp,
+    ) -> Result<Current, Error> {
+        let current = self.current(key, None).await?;
+        let old = &current.record;
+        if new.references != old.references {
+            self.require_same_groups(key, proposal, old).await?;
+            self.require_readable(key, new, old).await?;
+        }
+        Ok(current)
+    }
+
     /// Keeps a party that cannot read a private total from executing terms whose limits were
     /// checked against an earlier one. That party can see only whether their inputs were written.
     async fn guard_unseen_totals(
         &self,
-        key: &Bytes,
-        record: &Record,
+        records: &[(Bytes, Record)],
         agreement: &Agreement,
         pending: &Pending<'_>,
     ) -> Result<(), Error> {
-        for (name, input) in unseen_inputs(pending.rulebook, key, record) {
-            if pending.changes.contains_key(&input) {
-                continue;
+        let mut unseen = Vec::new();
+        let mut reads = Vec::new();
+        for (key, record) in records {
+            for (name, input) in unseen_inputs(pending.rulebook, key, record) {
+                if !pending.changes.contains_key(&input) {
+                    unseen.push((key, record, name));
+                    reads.push(self.entry_of(input));
+                }
             }
-            let entry = read_boxed(&self.ledger, input.clone()).await?;
-            pending.rely_on(entry.version.map(|version| (input, version)));
+        }
+        let inputs = in_batches(reads).await?;
+        if inputs.is_empty() {
+            return Ok(());
+        }
 
-            // The caller's copy can be older than a reader's acceptance. The agreement is read
-            // after the counter, so a reader that signs later checks at least this version of the
-            // total.
-            let page = Box::pin(self.ledger.writer()?.client.agreement(agreement.id)).await?;
-            let latest = page.answer.agreements.first().unwrap_or(agreement);
+        // The caller's copy can be older than a reader's acceptance. The agreement is read after
+        // the counters, so a reader that signs later checks at least these versions of the totals.
+        let page = Box::pin(self.ledger.writer()?.client.agreement(agreement.id)).await?;
+        let latest = page.answer.agreements.first().unwrap_or(agreement);
 
+        for ((key, record, name), entry) in unseen.into_iter().zip(inputs) {
+            pending.rely_on(entry.version.map(|version| (entry.key.clone(), version)));
             if entry.time_us >= Some(last_check_us(record, latest)) {
                 let message = format!(
                     "the total {name} or its limit has changed since a reader has signed, and this \
@@ -288,6 +309,7 @@ impl Opening {
             return Ok(records);
         }
 
+        let mut parts = Vec::new();
         for (key, value) in written().filter(|(key, _)| record_of_part(key).is_some()) {
             let stored = Stored {
                 key,
@@ -295,20 +317,30 @@ impl Opening {
                 client: Some(*signer),
                 height: Height(0),
             };
-            self.supply(
-                self.ledger
-                    .reader
-                    .open(stored, self.ledger.fetching)
-                    .await?,
-            );
+            parts.push(self.ledger.reader.open(stored, self.ledger.fetching));
+        }
+        for part in in_batches(parts).await? {
+            self.supply(part);
         }
 
+        // Each question about `FUTURE` would list the rulebooks again. The block after the newest
+        // one has the same answers.
+        let Some(((time_us, height), rulebook)) = self.ledger.rulebook_before(FUTURE).await? else {
+            return Ok(records);
+        };
+        let block = (time_us, height + 1);
+
+        let mut keys = Vec::new();
+        let mut reads = Vec::new();
         for (key, value) in written().filter(|(key, value)| may_have_parts(key, value)) {
-            if self.governing(key, FUTURE).await?.is_some()
-                && let Some(record) = self.record(key, value, FUTURE).await?
-            {
-                records.insert(key.clone(), record);
+            let space = rulebook.space_of(key);
+            if space.is_some_and(Space::has_private_fields) {
+                keys.push(key);
+                reads.push(self.record(key, value, block));
             }
+        }
+        for (key, record) in keys.into_iter().zip(in_batches(reads).await?) {
+            records.extend(record.map(|record| (key.clone(), record)));
         }
         Ok(records)
     }

@@ -60,6 +60,10 @@ struct Slot {
 #[derive(Default)]
 pub(super) struct Groups(Mutex<BTreeMap<GroupId, Arc<tokio::sync::Mutex<Slot>>>>);
 
+/// Whether the counters with each mark were known to be complete in the state at each height.
+#[derive(Default)]
+pub(super) struct CompleteCounters(tokio::sync::Mutex<BTreeMap<(Bytes, Height), bool>>);
+
 impl Groups {
     fn slot(&self, total: &PrivateTotal<'_>) -> Arc<tokio::sync::Mutex<Slot>> {
         Arc::clone(lock(&self.0).entry(id_of(total)).or_default())
@@ -216,16 +220,27 @@ impl Opening {
             return Ok(Some(mark));
         }
 
-        let key = incomplete_key_of(&total.counter_key).expect("a counter must be a total");
-        let origin = self.ledger.reader.origin();
-        let Ok(page) = origin.page_in(counter.height, Query::Get(key, None)).await else {
-            return Ok(None);
-        };
-        let is_complete = page
-            .answer
-            .versions()
-            .all(|version| version.value.is_none());
+        let is_complete = self.is_complete(total, counter.height).await;
         Ok(is_complete.then_some(mark))
+    }
+
+    /// Returns whether the state at `height` proves that the counter of `total` is complete. The
+    /// answer is the same for all groups.
+    async fn is_complete(&self, total: &PrivateTotal<'_>, height: Height) -> bool {
+        let key = incomplete_key_of(&total.counter_key).expect("a counter must be a total");
+        let mut known = self.complete_counters.0.lock().await;
+        if let Some(is_complete) = known.get(&(key.clone(), height)) {
+            return *is_complete;
+        }
+
+        let origin = self.ledger.reader.origin();
+        let page = origin.page_in(height, Query::Get(key.clone(), None)).await;
+        let is_complete = page.is_ok_and(|page| {
+            let mut versions = page.answer.versions();
+            versions.all(|version| version.value.is_none())
+        });
+        known.insert((key, height), is_complete);
+        is_complete
     }
 
     /// Returns the block of the rulebook before `block`, if it has the counter of `total`.

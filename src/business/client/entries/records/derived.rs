@@ -25,6 +25,7 @@ use super::plan::new_record;
 use super::request::Request;
 use super::rules::{OTHERS_MAX, Pending};
 use super::seen::{Seen, seconds};
+use super::together::in_batches;
 use crate::entries::{ComputedValue, Error};
 
 /// A record of a request with its derived fields.
@@ -93,6 +94,9 @@ impl Opening {
         let mut records = facts.records.values();
         pending.is_correction = records.any(|current| current.dispute.is_some());
         let now_us = self.pending_times_us().later();
+        if waiting.len() > 1 {
+            self.read_inputs_of_drafts(&waiting, pending, now_us).await;
+        }
 
         // A record can be computed from another one of the same transaction, in any order.
         while !waiting.is_empty() {
@@ -121,6 +125,29 @@ impl Opening {
         Ok(completed)
     }
 
+    /// Reads the inputs of all `drafts` together, by completing each as if it were the first. This
+    /// only saves requests, so it keeps no result, no guard and no error.
+    #[crate::compiled_once]
+    async fn read_inputs_of_drafts(
+        &self,
+        drafts: &[Draft<'_>],
+        pending: &Pending<'_>,
+        now_us: u64,
+    ) {
+        let pending = &pending.without_guards();
+        let mut trials = Vec::new();
+        for draft in drafts {
+            trials.push(async move {
+                // A draft can be refused merely because it needs another one's derived fields.
+                match self.complete(draft, pending, now_us, &|_| false).await {
+                    Ok(_) | Err(Error::Record { .. } | Error::WrongValue { .. }) => Ok(()),
+                    Err(error) => Err(error),
+                }
+            });
+        }
+        in_batches(trials).await.ok();
+    }
+
     /// Returns the values that the request leaves in its keys, apart from derived fields.
     async fn changes_before_derivation(
         &self,
@@ -136,12 +163,16 @@ impl Opening {
             changes.extend(seen.map(|seen| (key.clone(), seen)));
         }
 
+        let mut reads = Vec::new();
         for set in &request.sets {
             for key in &set.keys {
-                let seen = self.current(key, None).await?.seen_after(key, set);
-                changes.extend(seen.map(|seen| (key.clone(), seen)));
+                reads.push(async move {
+                    let seen = self.current(key, None).await?.seen_after(key, set);
+                    Ok(seen.map(|seen| (key.clone(), seen)))
+                });
             }
         }
+        changes.extend(in_batches(reads).await?.into_iter().flatten());
         Ok(changes)
     }
 

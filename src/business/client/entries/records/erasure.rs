@@ -13,6 +13,7 @@ use consortium_rulebook::{Group, Space};
 
 use super::open::{Opening, block_of, read_boxed, stored_value};
 use super::rulebooks::FUTURE;
+use super::together::in_batches;
 use crate::confidential::{PRIVATE, is_private};
 use crate::entries::source::Origin;
 use crate::entries::write::Action;
@@ -370,17 +371,23 @@ impl Entries {
         );
 
         let stated = stated_erasures(terms);
+        let ledger = &Opening::new(self).ledger;
+        let mut checks = Vec::new();
         for key in keys {
             let known = stated.get(&erasure_count_key(&key)).copied().unwrap_or(0);
-            let count = match self.erasure_count(&key).await {
-                Err(Error::Read(error)) if error.is_beyond_scopes() => continue,
-                count => count?,
-            };
-            if count != known {
+            checks.push(async move {
+                let count = match ledger.erasure_count(&key).await {
+                    Err(Error::Read(error)) if error.is_beyond_scopes() => return Ok(()),
+                    count => count?,
+                };
+                if count == known {
+                    return Ok(());
+                }
                 let message = "it has been erased since these terms were proposed, so reject them";
-                return Err(Error::whole_record(&key, message));
-            }
+                Err(Error::whole_record(&key, message))
+            });
         }
+        in_batches(checks).await?;
         Ok(())
     }
 }

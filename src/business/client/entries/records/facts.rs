@@ -10,16 +10,15 @@ use consortium_engine_client::unstable::in_doubt;
 use consortium_records::unstable::{erasure_count_key, stated_erasures};
 use consortium_records::{Condition, FieldSet, Transaction, Who};
 use consortium_rulebook::{Group, Space};
-use futures_util::future::{try_join, try_join_all};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::future::try_join;
 
 use super::derived::Completed;
 use super::object::Object;
 use super::open::Opening;
 use super::pending::Current;
 use super::request::{Request, Terms, is_marked};
+use super::together::in_batches;
 use crate::entries::Error;
-use crate::entries::listing::FETCHES_MAX;
 
 /// The state of the ledger, as far as one write depends on it.
 pub(super) struct Facts<'a> {
@@ -71,10 +70,7 @@ impl Opening {
         for key in request.records(terms) {
             reads.push(self.read_record(key, request, &facts));
         }
-        facts.records = stream::iter(reads)
-            .buffered(FETCHES_MAX)
-            .try_collect()
-            .await?;
+        facts.records = BTreeMap::from_iter(in_batches(reads).await?);
         Ok(facts)
     }
 
@@ -151,18 +147,12 @@ impl Opening {
         for set in sets {
             for key in set.keys.iter().filter(|key| is_marked(terms.marked, key)) {
                 if !stated.contains_key(&erasure_count_key(key)) {
-                    checks.push((key.clone(), set.fields.as_str()));
+                    let space = terms.space_of(key)?;
+                    checks.push(self.check_set_after_erasure(key, &set.fields, space));
                 }
             }
         }
-
-        for batch in checks.chunks(FETCHES_MAX) {
-            let mut running = Vec::new();
-            for (key, fields) in batch {
-                running.push(self.check_set_after_erasure(key, fields, terms.space_of(key)?));
-            }
-            try_join_all(running).await?;
-        }
+        in_batches(checks).await?;
         Ok(())
     }
 

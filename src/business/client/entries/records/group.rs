@@ -22,6 +22,7 @@ use super::rulebooks::FUTURE;
 use super::rules::{Other, Pending, State, Write};
 use super::seen::Seen;
 use super::tally::{Amount, Changes, Purpose};
+use super::together::in_batches;
 use crate::entries::Error;
 
 /// Which sum of a group is wanted.
@@ -305,11 +306,16 @@ impl Opening {
 
         let mut inherited = 0;
         if let Some(base) = &visit.base {
+            let mut reads = Vec::new();
             for key in changes.amounts.keys() {
-                if changes.created.contains(key) || lock(&tally).has(key, time_us) {
-                    continue;
+                if !changes.created.contains(key) && !lock(&tally).has(key, time_us) {
+                    reads.push(self.share_in_base(total, base, key));
                 }
-                let Some(units) = self.share_in_base(total, base, key).await? else {
+            }
+
+            let _turn = visit.base_turn.lock().await;
+            for share in in_batches(reads).await? {
+                let Some(units) = share else {
                     return Ok(None);
                 };
                 inherited += units;

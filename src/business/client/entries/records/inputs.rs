@@ -1,15 +1,32 @@
 //! Reads the other keys that a private rule or a formula needs. A record in breach has no value.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
 use bytes::Bytes;
+use consortium_engine_client::unstable::lock;
 use consortium_records::Mode;
 use consortium_records::unstable::is_total_key;
+use tokio::sync::OnceCell;
 
 use super::breach::INPUT_DEPTH;
 use super::open::Opening;
 use super::rules::{Other, Pending, State, Write};
 use super::seen::{Seen, UNCHECKED};
 use super::versions::Version;
-use crate::entries::Error;
+use crate::entries::{Entry, Error};
+
+/// A key that a pending transaction reads, as it is before that transaction.
+#[derive(Clone)]
+pub(super) struct Input {
+    /// The version as the ledger stores it.
+    pub(super) entry: Entry,
+    value: Seen,
+}
+
+/// The inputs that one opening has read, by key. Each round of a write has a new opening.
+#[derive(Default)]
+pub(super) struct Inputs(Mutex<BTreeMap<Bytes, Arc<OnceCell<Input>>>>);
 
 impl Opening {
     /// Returns the values of `key` before and after the write.
@@ -59,11 +76,11 @@ impl Opening {
             });
         }
 
-        let version = self.input_version(key, None).await?;
-        let before = self.value_of(&version, Some(INPUT_DEPTH)).await?;
+        let input = self.present_input(key).await?;
+        let before = input.value;
         let space = pending.rulebook.space_of(key);
         let can_change = space.is_some_and(|space| space.settings.mode != Mode::Once);
-        let guard = match version.entry.version {
+        let guard = match input.entry.version {
             Some(number) if can_change && !pending.changes.contains_key(key) => {
                 Some((key.clone(), number))
             }
@@ -74,6 +91,21 @@ impl Opening {
             before,
             guard,
         })
+    }
+
+    /// Returns `key` as this opening has first read it, so that all formulas and rules of a
+    /// transaction see the version that its guard requires.
+    #[crate::compiled_once]
+    pub(super) async fn present_input(&self, key: &Bytes) -> Result<Input, Error> {
+        let cell = Arc::clone(lock(&self.inputs.0).entry(key.clone()).or_default());
+        let read = async {
+            let version = self.input_version(key, None).await?;
+            let value = self.value_of(&version, Some(INPUT_DEPTH)).await?;
+            let entry = version.entry;
+            Ok::<_, Error>(Input { entry, value })
+        };
+        let input = cell.get_or_try_init(|| read).await?;
+        Ok(input.clone())
     }
 
     /// Returns the value that `version` gives to a rule. Without a `depth`, it is not checked.

@@ -18,11 +18,13 @@ use consortium_records::{FieldSpace, PARTS_FIELD, PartReference, references_in};
 use consortium_rulebook::{Group, Rulebook, Space};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::breach::Verdicts;
-use super::catch_up::Groups;
+use super::catch_up::{CompleteCounters, Groups};
 use super::group::BlockEffects;
+use super::inputs::Inputs;
 use super::may_have_parts;
 use super::object::Object;
 use super::rulebooks::{Block, FUTURE};
@@ -37,6 +39,8 @@ use crate::entries::{Content, Entries, Entry, Error, Hidden, HiddenField, Unread
 
 /// How long a key counts as having no name after the members have given none.
 const UNNAMED_FOR: Duration = Duration::from_secs(30);
+/// How many listed parts one opening opens at once, however many listings it runs.
+const LISTED_FETCHES_MAX: usize = 32;
 
 /// How much a read does with a record that has private fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +127,8 @@ pub(super) fn fields_of_group<'a>(groups: &'a [Group], name: &str) -> &'a [Strin
     }
 }
 
-/// Opens the records of one page or one write, and reads each of their parts only once.
+/// Opens the records of one page or one write, and reads each of their parts only once. Its
+/// concurrent reads share their requests.
 pub(super) struct Opening {
     /// The entries of the whole ledger, which return records as they are stored.
     pub(super) ledger: Entries,
@@ -132,7 +137,13 @@ pub(super) struct Opening {
     pub(super) carried: BTreeMap<Bytes, Entry>,
     /// For each of those parts, the stored record that was written with it.
     pub(super) carriers: BTreeMap<Bytes, Bytes>,
+    /// These limit the fetches of erasable parts, which cannot share a request. Many records at
+    /// once could otherwise use up the connections that a member accepts.
+    pub(super) listed_fetches: Semaphore,
+    single_fetches: Semaphore,
+    pub(super) inputs: Inputs,
     pub(super) groups: Groups,
+    pub(super) complete_counters: CompleteCounters,
     pub(super) block_effects: BlockEffects,
     pub(super) versions: Versions,
     pub(super) verdicts: Verdicts,
@@ -145,6 +156,7 @@ impl Opening {
             reader: Arc::clone(entries.ledger_reader()),
             root: None,
             at: None,
+            shares_queries: true,
             depth: Depth::Stored,
             ..entries.clone()
         };
@@ -153,7 +165,11 @@ impl Opening {
             known: Mutex::default(),
             carried: BTreeMap::new(),
             carriers: BTreeMap::new(),
+            listed_fetches: Semaphore::new(LISTED_FETCHES_MAX),
+            single_fetches: Semaphore::new(FETCHES_MAX),
+            inputs: Inputs::default(),
             groups: Groups::default(),
+            complete_counters: CompleteCounters::default(),
             block_effects: BlockEffects::default(),
             versions: Versions::default(),
             verdicts: Verdicts::default(),
@@ -304,6 +320,10 @@ impl Opening {
 
         let entry = match Box::pin(self.open_carried(&key)).await? {
             Some(entry) => entry,
+            None if FieldSpace::of(&key).is_some_and(|(space, _)| space.is_erasable) => {
+                let _permit = self.single_fetches.acquire().await;
+                read_boxed(&self.ledger, key).await?
+            }
             None => read_boxed(&self.ledger, key).await?,
         };
         self.supply(entry.clone());

@@ -37,6 +37,8 @@ const MISFIT: &str = "an amount that is missing or does not fit its type, in a r
 pub(super) struct Visit {
     pub(super) history: Arc<Mutex<History>>,
     pub(super) base: Option<Arc<Base>>,
+    /// Held while shares in the base are read, because all checks of a transaction need the same.
+    pub(super) base_turn: tokio::sync::Mutex<()>,
     passes: Mutex<BTreeMap<TallyId, Pass>>,
     /// The positions of the versions whose parts and inputs have been read ahead.
     fetched: tokio::sync::Mutex<Option<Range<usize>>>,
@@ -59,6 +61,7 @@ impl Visit {
         Arc::new(Self {
             history,
             base,
+            base_turn: tokio::sync::Mutex::default(),
             passes: Mutex::default(),
             fetched: tokio::sync::Mutex::default(),
         })

@@ -9,7 +9,6 @@ use consortium_engine_client::unstable::in_doubt;
 use consortium_machine::business_mutants::Bug;
 use consortium_records::{FieldSet, Transaction};
 use consortium_rulebook::{Mismatch, Rulebook, Space};
-use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::breach::{Dispute, INPUT_DEPTH};
 use super::correction::Attempt;
@@ -21,8 +20,8 @@ use super::rulebooks::{Block, FUTURE};
 use super::rules::{Finding, Pending, State, Write};
 use super::seen::Seen;
 use super::split::{is_deletion, is_private_in, undeletable};
+use super::together::in_batches;
 use super::versions::Version;
-use crate::entries::listing::FETCHES_MAX;
 use crate::entries::{Error, Hidden};
 
 /// A key's current record.
@@ -280,9 +279,7 @@ impl Opening {
             }
         }
 
-        let effects = stream::iter(reads).buffered(FETCHES_MAX);
-        let effects: Vec<Option<Effect>> = effects.try_collect().await?;
-        Ok(effects.into_iter().flatten().collect())
+        Ok(in_batches(reads).await?.into_iter().flatten().collect())
     }
 
     /// Returns `None` if the ledger is going to reject the set anyway.
@@ -310,7 +307,6 @@ impl Opening {
         terms: &Transaction,
         signers: &[String],
     ) -> Result<(), Error> {
-        let rulebook = pending.rulebook;
         for (key, value) in &terms.changes {
             let seen = value.as_ref().map_or(Seen::Absent, Seen::plain);
             pending.changes.insert(key.clone(), seen);
@@ -321,53 +317,62 @@ impl Opening {
             pending.is_correction |= effect.dispute.is_some();
         }
 
-        let Times {
-            clock_us,
-            ledger_us,
-        } = self.pending_times_us();
+        let times = self.pending_times_us();
+        let mut checks = Vec::new();
+        for effect in &writes {
+            checks.push(self.check_effect(effect, pending, signers, &times));
+        }
+        in_batches(checks).await?;
+        Ok(())
+    }
+
+    /// Like [`Opening::check_pending`], for one of the records.
+    #[crate::compiled_once]
+    async fn check_effect(
+        &self,
+        effect: &Effect,
+        pending: &Pending<'_>,
+        signers: &[String],
+        times: &Times,
+    ) -> Result<(), Error> {
+        let Effect { key, old, new, .. } = effect;
+        let Some(space) = pending.rulebook.space_of(key) else {
+            return Ok(());
+        };
+        let dispute = effect.dispute.as_ref();
         let height = self.ledger.writer()?.client.shared.known_height();
 
-        for effect in &writes {
-            let Effect { key, old, new, .. } = effect;
-            let Some(space) = rulebook.space_of(key) else {
-                continue;
-            };
-            let dispute = effect.dispute.as_ref();
+        let mut write = Write {
+            rulebook: pending.rulebook,
+            key,
+            old,
+            new,
+            signers,
+            time_us: times.later(),
+            height: height.0 + 1,
+            state: State::Pending(pending),
+        };
+        let finding = self.check_write(space, write, dispute).await?;
+        let is_unchecked = matches!(finding, Some(Finding::Unchecked(_)));
+        let Some(Finding::Broken(mut mismatch) | Finding::Unchecked(mut mismatch)) = finding else {
+            return Ok(());
+        };
 
-            let mut write = Write {
-                rulebook,
-                key,
-                old,
-                new,
-                signers,
-                time_us: clock_us.max(ledger_us),
-                height: height.0 + 1,
-                state: State::Pending(pending),
+        // If the earlier of the two times gives another result, a clock may be wrong.
+        write.time_us = times.clock_us.min(times.ledger_us);
+        if matches!(self.check_write(space, write, dispute).await, Ok(None)) {
+            mismatch.message += if times.clock_us > times.ledger_us {
+                " at the time that this machine's clock shows"
+            } else {
+                " at the ledger's time, which is ahead of this machine's clock"
             };
-            let finding = self.check_write(space, write, dispute).await?;
-            let is_unchecked = matches!(finding, Some(Finding::Unchecked(_)));
-            let Some(Finding::Broken(mut mismatch) | Finding::Unchecked(mut mismatch)) = finding
-            else {
-                continue;
-            };
-
-            // If the earlier of the two times gives another result, a clock may be wrong.
-            write.time_us = clock_us.min(ledger_us);
-            if matches!(self.check_write(space, write, dispute).await, Ok(None)) {
-                mismatch.message += if clock_us > ledger_us {
-                    " at the time that this machine's clock shows"
-                } else {
-                    " at the ledger's time, which is ahead of this machine's clock"
-                };
-            }
-            return Err(Error::Record {
-                key: key.clone(),
-                field: mismatch.field,
-                message: mismatch.message,
-                is_unchecked,
-            });
         }
-        Ok(())
+        Err(Error::Record {
+            key: key.clone(),
+            field: mismatch.field,
+            message: mismatch.message,
+            is_unchecked,
+        })
     }
 
     /// Checks a pending `write`, which must be a correction if its record is in breach.

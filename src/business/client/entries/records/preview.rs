@@ -30,6 +30,7 @@ pub async fn derived_records(
     entries: &Entries,
     write: &Update,
 ) -> Result<Vec<DerivedRecord>, Error> {
+    let entries = entries.with_new_facts()?;
     let Some(rulebook) = entries.rulebook().await? else {
         return Ok(Vec::new());
     };

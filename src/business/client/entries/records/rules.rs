@@ -25,7 +25,7 @@ use super::open::Opening;
 use super::seen::{Seen, loss_of, seconds};
 use crate::entries::{Error, Hidden};
 
-/// The most other keys that the private rules of one write may read. Each takes a request.
+/// The most other keys that the private rules of one write may read. Each takes a query.
 pub(super) const OTHERS_MAX: usize = 256;
 
 const REMOVED: &str = "a record that may have been removed since";
@@ -80,6 +80,15 @@ impl<'a> Pending<'a> {
             is_correction: false,
             leaves_numbers: false,
             guards: Mutex::default(),
+        }
+    }
+
+    /// Returns a copy that does not rely on any version yet.
+    pub(super) fn without_guards(&self) -> Self {
+        Self {
+            changes: self.changes.clone(),
+            guards: Mutex::default(),
+            ..*self
         }
     }
 

@@ -1,12 +1,17 @@
-//! Reads the parts and the inputs of many records with few requests, by listing the keys that lie
-//! together. Whatever a listing misses is read alone when a check needs it.
+//! Reads the parts and the inputs of many records with few requests.
+//!
+//! The keys that lie together are listed. A check reads the others when it needs them, and shares
+//! that request with the checks that run beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_engine_client::unstable::BATCH_MAX;
 use consortium_records::{LIMIT_MAX, Query, Range, references_in};
 use consortium_rulebook::unstable::private_inputs;
 use consortium_rulebook::{Kind, Rulebook, Space};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::object::Object;
@@ -16,6 +21,28 @@ use crate::entries::{Entry, Error};
 
 /// The number of keys in one space from which they are listed with one request.
 pub(super) const LISTED_KEYS_MIN: usize = 4;
+
+/// Runs as many of `tasks` at once as can share a request, and returns their results in order.
+/// The error is that of the first task that fails, as if they had run one after another.
+pub(super) fn in_batches<'a, T: Send + 'a>(
+    tasks: Vec<impl Future<Output = Result<T, Error>> + Send + 'a>,
+) -> BoxFuture<'a, Result<Vec<T>, Error>> {
+    Box::pin(async move {
+        let mut results = Vec::with_capacity(tasks.len());
+        let mut tasks = tasks.into_iter();
+
+        // A task that started as soon as another one ended would find none to share with.
+        loop {
+            let mut batch = FuturesOrdered::from_iter(tasks.by_ref().take(BATCH_MAX));
+            if batch.is_empty() {
+                return Ok(results);
+            }
+            while let Some(result) = batch.next().await {
+                results.push(result?);
+            }
+        }
+    })
+}
 
 /// Returns the references of `space` that its private rules follow, each with its target's prefix.
 fn followed_references<'a>(rulebook: &'a Rulebook, space: &'a Space) -> Vec<(&'a str, &'a Bytes)> {
@@ -60,7 +87,12 @@ impl Opening {
             let mut openings = Vec::new();
             for item in &page.answer.entries {
                 if keys.remove(&item.key) {
-                    openings.push(reader.open_version(item, page.height, self.ledger.fetching));
+                    let fetching = self.ledger.fetching;
+                    let height = page.height;
+                    openings.push(async move {
+                        let _permit = self.listed_fetches.acquire().await;
+                        reader.open_version(item, height, fetching).await
+                    });
                 }
             }
             let is_sparse = openings.len() < LISTED_KEYS_MIN;

@@ -199,14 +199,7 @@ impl Opening {
             return Ok(Some(number));
         }
 
-        // A follower asks this for many records at once, so they share their requests.
-        let entries = Entries {
-            at: entry.time_us.map(Moment::Time),
-            fetching: Fetching::All,
-            shares_queries: true,
-            ..self.ledger.clone()
-        };
-        let last = read_boxed(&entries, entry.key.clone()).await?;
+        let last = self.read_stored(&entry.key, entry.time_us).await?;
         let is_own =
             |other: &Entry| block_of(other) == block_of(entry) && other.content == entry.content;
         if is_own(&last) || last.version.is_none() {
