@@ -38,7 +38,7 @@ pub(crate) struct Current {
     deadline: Instant,
 }
 
-/// What the copy is compared with.
+/// A state of the ledger that a quorum has confirmed.
 #[derive(Clone)]
 struct State {
     /// The number of transactions in it.
