@@ -47,7 +47,6 @@ use consortium_client::AskError;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_records::{Closing, Phase, Stamp};
-use consortium_rulebook::Rulebook;
 use consortium_storage::{Access, Objects, without_secrets};
 use tokio::task::block_in_place;
 

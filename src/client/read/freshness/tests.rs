@@ -117,7 +117,7 @@ async fn respond(member: Member, request: Request) -> Result<Attested<Found>, As
             }
             Twin(_) => vec![attest(0, nonce, 0, height)],
             At(_) | Slow(_) | Connected(_) | Frozen | Down | Denies | Forges | Refuses
-            | Withholds => vec![own],
+            | Withholds | Starting(_) | NeverReady => vec![own],
         }
     });
 
