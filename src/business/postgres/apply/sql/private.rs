@@ -116,8 +116,8 @@ impl Reference {
         serde_json::from_str(text.lines().next()?).ok()
     }
 
-    /// Opens the record, or returns why the members do not let us. If it is one of several `records`,
-    /// it shares their requests.
+    /// Opens the record, or returns why the members do not let us. If it is one of several
+    /// `records`, it shares their requests.
     pub(super) async fn open(
         &self,
         entries: &Entries,
