@@ -7,8 +7,8 @@
 //! A client is removed from the list once it has its name, so that another run never brings back a
 //! client that has been revoked since.
 //!
-//! The list is as old as the restored state. What the company has done to its clients since then is
-//! taken from the records of `client_changes`.
+//! The list is as old as the restored state. The company's later changes to its clients are read
+//! from the records of `client_changes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ pub struct List {
     genesis: Genesis,
 }
 
-/// What the company has taken from its clients since the restored state, by the clients' names.
+/// The keys and rights that the company has taken from its clients since the restored state.
 #[derive(Default)]
 struct Taken {
     revoked: BTreeSet<String>,

@@ -91,7 +91,7 @@ async fn report_earlier(
     let Some(agreement) = found.or(Err(pruned))? else {
         return Err(Failure::refused(
             ErrorName::AgreementNotOpen,
-            "the agreement that was proposed with this id is no longer open, so nothing was proposed",
+            "this id has already proposed an agreement, which is no longer open",
             "check the history of its keys. If it has not executed, propose it with a new id",
         ));
     };
