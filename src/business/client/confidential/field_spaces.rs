@@ -91,6 +91,22 @@ impl Keyring {
         first_error.map_or(Ok(()), Err)
     }
 
+    /// Accepts the earlier list of the keys that read for `company`, which a restore has brought
+    /// back, if the keyring's own key has signed it. The list could otherwise not be changed again.
+    pub async fn accept_restored_readers(&self, company: &str) -> Result<(), ConfidentialError> {
+        let prefix = company_readers_prefix(company);
+        let list = self.0.opener.load(&prefix, 1).await?;
+        let Some(seen) = list.filter(|list| list.space.prefix == prefix) else {
+            return Ok(());
+        };
+
+        let own = self.client().public();
+        if self.0.pins.is_ahead_of(&seen.space) && self.signer_of(&seen).await? == Some(own) {
+            self.0.pins.trust(&List::of(&seen.space), true, Some(own))?;
+        }
+        Ok(())
+    }
+
     /// Lets `key`, which the user has accepted as the identity of `company`, read all that the
     /// keyring can read in their common field spaces. A company that has lost its former key cannot
     /// do that itself. A space that cannot be changed only causes a warning.

@@ -55,14 +55,15 @@ pub async fn share_private_fields(
         return Ok(());
     }
 
+    let keyring = home::keyring(home, ledger, identity).await?;
+    keyring.accept_restored_readers(member).await?;
+
     let withdrawn = restored.withdrawn.iter();
     let removed = withdrawn.filter(|(_, right)| right == READS_PRIVATE_FIELDS);
     let removed = Vec::from_iter(removed.map(|(name, _)| Who::Client(member.into(), name.clone())));
     if removed.is_empty() {
         return Ok(field_spaces::share(ledger, home, identity, member, &[]).await?);
     }
-
-    let keyring = home::keyring(home, ledger, identity).await?;
     Ok(keyring.change_company_readers(&[], &removed).await?)
 }
 
