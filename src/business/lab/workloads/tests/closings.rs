@@ -9,7 +9,8 @@ fn assert_closes_among(options: impl Fn(u64) -> Options, names: &[&str]) {
     for seed in 1..=40 {
         let report = consortium_sim::run(&Options {
             checkpoint_blocks: 10,
-            steps: 30_000,
+            // A run needs time for several closings, or one that is cancelled leaves none to drop.
+            steps: 90_000,
             ..options(seed)
         });
         assert!(report.violations.is_empty(), "{:#?}", report.violations);
