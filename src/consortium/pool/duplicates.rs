@@ -313,6 +313,13 @@ impl Pool {
         entry.batch.groups.iter().all(is_proposed) && !mutants::is(Mutant::TakenAgain)
     }
 
+    /// Records that we are asking `member` for batches that a block or a proposal names.
+    pub(crate) fn note_fetch(&mut self, member: MemberId, digests: &[Digest]) {
+        for digest in digests {
+            self.fetches.on_request(member, digest);
+        }
+    }
+
     /// Like [`Pool::commit`], for the tip of `ledger` if some of its transactions were `Busy`.
     /// Their clients will send the same groups again, which can produce the same batches. From
     /// format 3, a copy of a batch that can still execute is therefore not ignored as late.
@@ -344,6 +351,7 @@ impl Pool {
 
         self.commit(ledger.height(), digests);
         for digest in unfinished {
+            self.fetches.on_applied(digest);
             if !self.open_proposals.contains(digest) {
                 self.committed.remove(digest);
             }

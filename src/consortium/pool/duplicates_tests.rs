@@ -402,6 +402,26 @@ fn a_batch_that_is_sent_again_while_its_block_executes_is_handed_back_once() {
 }
 
 #[test]
+fn further_responses_to_a_fetch_do_not_order_a_postponed_batch_again() {
+    let ledger = ledger_with_quotas();
+    let mut pool = pool();
+    let postponed = one(1, 1, 10);
+    let digests = [postponed.digest];
+    pool.mark_proposed(Height(1), &digests);
+    for asked in 1..=3 {
+        pool.note_fetch(member(asked), &digests);
+    }
+
+    assert_eq!(pool.add(member(1), postponed.clone(), NOW), Taken::New);
+    assert_eq!(pool.add(member(2), postponed.clone(), NOW), Taken::Known);
+    assert!(pool.commit_busy(&ledger, &digests).is_empty());
+    assert_eq!(pool.add(member(3), postponed.clone(), NOW), Taken::Late);
+
+    // Nobody has asked for this copy, so it is a retry.
+    assert_eq!(pool.add(member(3), postponed, NOW), Taken::New);
+}
+
+#[test]
 fn a_committed_batch_is_restored_if_an_open_proposal_names_it_again() {
     let (mut pool, postponed) = (pool(), one(1, 1, 10));
     pool.remember(vec![postponed.digest]);

@@ -34,6 +34,7 @@ pub(super) mod dissemination;
 mod duplicates;
 mod expected_wait;
 mod fair_queue;
+mod fetches;
 mod flow_control;
 mod group_index;
 mod known_clients;
@@ -87,6 +88,7 @@ pub use self::duplicates::Adopted;
 use self::duplicates::Dropped;
 use self::expected_wait::ExpectedWait;
 use self::fair_queue::Queued;
+use self::fetches::{Arrival, Fetches};
 use self::flow_control::FlowControl;
 use self::group_index::GroupIndex;
 use self::open_proposals::OpenProposals;
@@ -201,6 +203,7 @@ pub struct Pool {
     signers: Signers,
     accounts: CostlyAccounts,
     committed: RecentDigests,
+    fetches: Fetches,
     /// Batches that were dropped or not accepted because ordering them would have no effect.
     superfluous: RecentDigests<Dropped>,
     /// Batches that may be redundant, because some of their transactions were committed in another
@@ -238,6 +241,7 @@ impl Pool {
             signers: Signers::default(),
             accounts: CostlyAccounts::default(),
             committed: RecentDigests::default(),
+            fetches: Fetches::default(),
             superfluous: RecentDigests::default(),
             doubtful: BTreeSet::new(),
             overtaken: OvertakenBatches::default(),
@@ -447,8 +451,10 @@ impl Pool {
     /// to vote, so we accept it even if it was committed before or its sender is over quota.
     pub fn add(&mut self, origin: MemberId, batch: Verified<CheckedBatch>, now: Time) -> Taken {
         let digest = batch.digest;
+        let arrival = self.fetches.on_arrival(origin, &digest);
         if let Some(entry) = self.batch_store.get_mut(&digest) {
-            if self.open_proposals.contains(&digest) && entry.resent.is_none() {
+            let is_resent = arrival == Arrival::Unasked && self.open_proposals.contains(&digest);
+            if is_resent && entry.resent.is_none() {
                 entry.resent = Some((origin, SeatSet::default()));
             }
             self.move_to_shorter_queue(&digest, origin);
@@ -456,7 +462,7 @@ impl Pool {
         }
 
         if !self.open_proposals.contains(&digest) {
-            if self.committed.contains(&digest) {
+            if self.committed.contains(&digest) || arrival == Arrival::LateResponse {
                 return Taken::Late;
             }
             let used = self

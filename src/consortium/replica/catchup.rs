@@ -73,6 +73,7 @@ impl Consortium {
             match output {
                 Output::AskBlocks(peer, from) => out.send(To::One(peer), Message::Request(from)),
                 Output::AskBatches(peer, batches) => {
+                    self.pool.note_fetch(peer, &batches);
                     out.send(To::One(peer), Message::Fetch(batches));
                 }
                 Output::Arm(after) => out.arm(Timer::Fetch, after),
