@@ -174,9 +174,9 @@ impl Footprint {
         }
         footprint.reads.extend(footprint.inputs.iter().cloned());
 
-        // Derived readers need a dry run, which must fail if the write is going to be rejected.
+        // New or unnamed readers need a dry run, which must fail if the write will be rejected.
         let mut spaces = records.iter().map(|record| record.space);
-        if spaces.any(|space| space.has_private_fields() && space.has_derived_fields()) {
+        if spaces.any(Space::has_private_fields) {
             footprint.inputs.clone_from(&footprint.reads);
         }
         footprint
@@ -292,7 +292,9 @@ impl<'a> Record<'a> {
     /// Returns the record that `reference` names both before and after the write, or else the empty
     /// prefix, which stands for any record.
     fn target_of(&self, reference: &str) -> Vec<u8> {
-        match text_of(&self.stated, reference) {
+        // A field with lines can refer to many records, and is not a string.
+        let json = self.stated.filled(reference);
+        match json.and_then(|json| serde_json::from_str::<String>(json).ok()) {
             Some(text) if self.is_keyless || self.space.keeps(reference) => whole(text.as_bytes()),
             Some(_) | None => Vec::new(),
         }
@@ -359,6 +361,12 @@ mod tests {
         fields.number = "integer"
         fields.amount = { type = "integer", readers = ["alice"] }
 
+        [spaces.offers]
+        owner = "alice"
+        fields.order = { refers_to = "orders", fixed = true }
+        fields.price = { type = "integer", readers = ["alice"] }
+        rules = { ordered = "order.quantity > 0" }
+
         [spaces.reports]
         owner = "alice"
         fields.order = { refers_to = "orders", fixed = true }
@@ -405,6 +413,7 @@ mod tests {
             ("deliveries/A/1 A", "deliveries/A/2 A", false, true),
             ("claims/A/1 A", "claims/A/2 A", true, true),
             ("claims/A/1 A", "claims/B/1 B", false, false),
+            ("orders/A", "offers/1 A", true, true),
         ] {
             let found = [
                 waits(earlier, Planned, next, Planned),
