@@ -78,6 +78,9 @@ pub(super) struct Stored<'a> {
     pub(super) height: Height,
 }
 
+/// The most erasable parts that a reader fetches at once. Each takes a connection of its own.
+const SINGLE_FETCHES_MAX: usize = 32;
+
 /// A source, with one reader's key and what is known about the spaces.
 pub(super) struct Reader {
     pub(super) opener: Opener<Origin>,
@@ -88,6 +91,7 @@ pub(super) struct Reader {
     pub(super) sound_versions: super::records::SoundVersions,
     pub(super) histories: super::records::Histories,
     pub(super) saved_sums: super::records::SavedSums,
+    pub(super) single_fetches: tokio::sync::Semaphore,
     /// The company of `secret` if it was found, and when it was looked up.
     pub(super) company: tokio::sync::Mutex<Option<(tokio::time::Instant, Option<String>)>>,
 }
@@ -109,6 +113,7 @@ impl Reader {
             sound_versions: Default::default(),
             histories: Default::default(),
             saved_sums: Default::default(),
+            single_fetches: tokio::sync::Semaphore::new(SINGLE_FETCHES_MAX),
             company: Default::default(),
         }
     }

@@ -137,10 +137,9 @@ pub(super) struct Opening {
     pub(super) carried: BTreeMap<Bytes, Entry>,
     /// For each of those parts, the stored record that was written with it.
     pub(super) carriers: BTreeMap<Bytes, Bytes>,
-    /// These limit the fetches of erasable parts, which cannot share a request. Many records at
+    /// This limits the fetches of erasable parts, which cannot share a request. Many records at
     /// once could otherwise use up the connections that a member accepts.
     pub(super) listed_fetches: Semaphore,
-    single_fetches: Semaphore,
     pub(super) inputs: Inputs,
     pub(super) groups: Groups,
     pub(super) complete_counters: CompleteCounters,
@@ -166,7 +165,6 @@ impl Opening {
             carried: BTreeMap::new(),
             carriers: BTreeMap::new(),
             listed_fetches: Semaphore::new(LISTED_FETCHES_MAX),
-            single_fetches: Semaphore::new(FETCHES_MAX),
             inputs: Inputs::default(),
             groups: Groups::default(),
             complete_counters: CompleteCounters::default(),
@@ -321,7 +319,7 @@ impl Opening {
         let entry = match Box::pin(self.open_carried(&key)).await? {
             Some(entry) => entry,
             None if FieldSpace::of(&key).is_some_and(|(space, _)| space.is_erasable) => {
-                let _permit = self.single_fetches.acquire().await;
+                let _permit = self.ledger.reader.single_fetches.acquire().await;
                 read_boxed(&self.ledger, key).await?
             }
             None => read_boxed(&self.ledger, key).await?,
