@@ -41,9 +41,11 @@ pub fn closings(legacy: &Legacy) -> usize {
 }
 
 /// Lets the clients of `member` read its private fields again, because a writer drops a key from a
-/// field space while it has no name. Those that it has removed since the restored state are removed
-/// again. This waits until all clients are back, since it would take the others off the member's
-/// list of readers.
+/// field space while it has no name. This waits until all clients are back, since it would take the
+/// others off the member's list of readers.
+///
+/// The readers that the member has removed since the restored state are removed again at once,
+/// because they already have their names. A reader that is still waiting must then be added again.
 pub async fn share_private_fields(
     restored: &clients::Outcome,
     ledger: &Ledger,
@@ -51,20 +53,20 @@ pub async fn share_private_fields(
     identity: &SecretKey,
     member: &str,
 ) -> Result<(), repair::Error> {
-    if !restored.waiting.is_empty() {
-        return Ok(());
-    }
-
     let keyring = home::keyring(home, ledger, identity).await?;
     keyring.accept_restored_readers(member).await?;
 
     let withdrawn = restored.withdrawn.iter();
     let removed = withdrawn.filter(|(_, right)| right == READS_PRIVATE_FIELDS);
     let removed = Vec::from_iter(removed.map(|(name, _)| Who::Client(member.into(), name.clone())));
-    if removed.is_empty() {
-        return Ok(field_spaces::share(ledger, home, identity, member, &[]).await?);
+    if !removed.is_empty() {
+        return Ok(keyring.change_company_readers(&[], &removed).await?);
     }
-    Ok(keyring.change_company_readers(&[], &removed).await?)
+
+    if restored.waiting.is_empty() {
+        field_spaces::share(ledger, home, identity, member, &[]).await?;
+    }
+    Ok(())
 }
 
 /// Returns the state of the old ledger, if its application is `records`.
