@@ -333,7 +333,7 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
         place.says(&close, 1, "closing_unsafe: bills/HQ/2026/01/1");
     }
 
-    // One whole order needs no option. Otherwise the last consent lets the jobs go ahead.
+    // One whole order needs no option. Otherwise a person makes the first copy.
     let request = run("alice", "space close bills/HQ/2027/01/");
     assert_eq!(request["awaited"], json!(["bob"]));
     run("alice", "space close bills/HQ/2026/ --include-nested");
@@ -343,6 +343,9 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
     assert_eq!(frozen["phase"], "copying");
 
     let until_closed = |prefix: &str| {
+        place.done(&at("alice", "archive alice-books"));
+        let close = format!("space close {prefix} --include-nested --archive alice-books");
+        run("alice", &close);
         place.until("a closed prefix", || {
             for member in ["alice", "bob"] {
                 place.done(&at(member, &format!("archive {member}-books")));
@@ -375,7 +378,6 @@ fn a_prefix_takes_longer_values_of_a_field_only_on_request() {
 
     let copy = at("alice", "space close bills/EU/ --archive alice-books");
     place.says(&copy, 1, "closing_unsafe: bills/EU/1/1");
-    run("alice", "space close bills/EU/ --include-nested");
     until_closed("bills/EU/");
 }
 

@@ -414,7 +414,7 @@ fn advice(kind: Kind) -> &'static str {
         Kind::Unfinished => "Ask the owner to run `consortium space close PREFIX --cancel`",
         Kind::Nested => {
             "If the owner means all records under the prefix, run `consortium space close PREFIX \
-             --include-nested`. Otherwise have the closing cancelled with --cancel"
+             --include-nested --archive URL`. Otherwise have it cancelled with --cancel"
         }
         Kind::NoLedger => "Check the member with `consortium status --check`",
         Kind::Files => "Check books.json and the directory `databases` in the member's directory",

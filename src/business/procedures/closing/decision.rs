@@ -1,7 +1,5 @@
 //! Decides the next step of a closing, without I/O.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
@@ -42,8 +40,6 @@ pub struct State {
     /// Whether the prefix could also cover longer names, as `2026/1` does `2026/10`.
     pub(super) ends_inside_segment: bool,
     pub(super) nested: Option<Nested>,
-    /// The members that can confirm a closing. They are read only if there is a nested record.
-    pub(super) voters: BTreeSet<String>,
 }
 
 /// A ballot that closes the prefix if it passes.
@@ -149,16 +145,14 @@ impl State {
         Some(location_of(self.location.as_ref()?, &member.name))
     }
 
-    /// Returns whether `member` has something to confirm. Without a copy, it only lets the jobs go
-    /// ahead, if no writer was asked for the closing or it has nested records.
+    /// Returns whether `member` has something to confirm. Without a copy, it only consents to a
+    /// closing for which no writer was asked, so that its job goes ahead.
     fn must_confirm(&self, closing: &Closing, member: &Member) -> bool {
         let mut confirmations = closing.confirmations.iter();
         let earlier = confirmations.find(|confirmation| confirmation.member == member.name);
-        let confirms_nested =
-            self.unconfirmed_nested().is_some() && self.voters.contains(&member.name);
         match self.location_for(member) {
             Some(location) => earlier.is_none_or(|earlier| earlier.location != Some(location)),
-            None => confirms_nested || (earlier.is_none() && is_voted(&closing.closed_by)),
+            None => earlier.is_none() && is_voted(&closing.closed_by),
         }
     }
 

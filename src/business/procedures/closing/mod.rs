@@ -229,10 +229,6 @@ impl<'a, S: Signers> Close<'a, S> {
                 }
             }
         }
-
-        if self.state.nested.is_some() {
-            self.state.voters = self.voters().await?;
-        }
         Ok(())
     }
 

@@ -261,7 +261,7 @@ fn note_next_steps(args: &CloseArgs, outcome: &Outcome) {
     if args.include_nested && is_unconfirmed {
         say(
             "note: nested records stay until a voting member has run this command with \
-             --include-nested once the prefix is frozen",
+             --include-nested and --archive once the prefix is frozen",
         );
     }
 }
