@@ -231,6 +231,18 @@ async function readPreview(space, file, query, signal) {
   return { ...found, sample };
 }
 
+/**
+ * Returns the browser's lasting storage, or `null` if that is blocked.
+ * @returns {Storage | null}
+ */
+function storage() {
+  try {
+    return localStorage;
+  } catch {
+    return null;
+  }
+}
+
 /** @param {Space} space @param {File} file @param {() => void} onDone */
 function openImport(space, file, onDone) {
   const dialog = new Dialog("wide");
@@ -241,8 +253,9 @@ function openImport(space, file, onDone) {
   const result = el("div", {});
   /** @type {Preview | null} */
   let shown = null;
-  /** @type {string | undefined} */
-  let importedAfter;
+  // After an interruption, neither answer would be right for all rows, so the first one is kept.
+  const answerKey = `consortium desk import ${space.name} ${file.size} ${file.lastModified}`;
+  let importedAfter = storage()?.getItem(answerKey) ?? undefined;
   const answer = (/** @type {string} */ time) => {
     importedAfter = time;
     refresh();
@@ -302,9 +315,11 @@ function openImport(space, file, onDone) {
     options.inert = editor.element.inert = true;
     void follow(path, digest, dialog, ending.signal);
     try {
+      if (importedAfter) storage()?.setItem(answerKey, importedAfter);
       /** @type {Import} */
       const done = await request("POST", path, { query: { ...settings(), digest }, body: file });
       if (done.problems.length > 0) throw new Error(done.problems[0].message);
+      storage()?.removeItem(answerKey);
       return done.created + done.replaced;
     } finally {
       ending.abort();
