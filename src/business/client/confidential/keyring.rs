@@ -16,8 +16,9 @@ use consortium_api::{Signers, Submitted, Wait};
 use consortium_committee::Height;
 use consortium_confidential::EpochKeys;
 use consortium_crypto::PublicKey;
-use consortium_engine_client::unstable::{lock, timed_out};
+use consortium_engine_client::unstable::{Answers, Batcher, lock, timed_out};
 use consortium_records::{Answer, ConfidentialSpace, Operation, Query, Transaction, Version, Who};
+use futures_util::FutureExt;
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
 
@@ -25,7 +26,7 @@ use super::memory::Memory;
 use super::opener::{Fetched, Opener, Pages, SPACE_AGE, Seen};
 use super::pins::Pins;
 use super::{ConfidentialError, OpenedAnswer, Sealer, Unreadable, is_private};
-use crate::{Client, ClientError, Keystore, Page};
+use crate::{Client, ClientError, Keystore, Members, Page};
 
 /// How long a read waits for the certificate of a block that the members have executed.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
@@ -66,10 +67,38 @@ pub(super) struct Inner {
 }
 
 /// The members, as a source of states that include the keyring's own transactions.
+///
+/// A field space is checked against the lists of all its companies at once, and again every few
+/// seconds. Those calls share their requests.
 pub(super) struct ClientPages {
     client: Client,
     /// The height of the keyring's newest transaction.
     floor: AtomicU64,
+    statuses: Arc<Batcher<(), u64>>,
+    signers: Arc<Batcher<Vec<String>, Vec<Signers>>>,
+}
+
+async fn ask_executed(members: Members) -> u64 {
+    let statuses = members.ask_most(|api, limit| async move { api.status(limit).await });
+    let executed = statuses.await.into_iter().flatten();
+    let newest = members.newest(executed.map(|status| status.tip.sequence), |sequence| {
+        *sequence
+    });
+    newest.unwrap_or_default()
+}
+
+async fn ask_signers(members: Members, names: Vec<String>) -> Vec<Signers> {
+    let names = &names;
+    let lists = members.ask_most(|api, limit| async move { api.signers_named(names, limit).await });
+    lists.await.into_iter().flatten().collect()
+}
+
+/// Gives each of `count` calls the same `answer`.
+fn same_for_all<A: Clone>(answer: A, count: usize) -> Answers<A> {
+    Answers {
+        each: vec![Some(answer); count],
+        lacks_route: false,
+    }
 }
 
 impl ClientPages {
@@ -79,12 +108,28 @@ impl ClientPages {
             return 0;
         };
 
-        let statuses = members.ask_most(|api, limit| async move { api.status(limit).await });
-        let executed = statuses.await.into_iter().flatten();
-        let newest = members.newest(executed.map(|status| status.tip.sequence), |sequence| {
-            *sequence
-        });
-        newest.unwrap_or_default()
+        let alone = ask_executed(members.clone()).boxed();
+        let together = move |calls: Vec<()>| {
+            let executed = ask_executed(members);
+            async move { same_for_all(executed.await, calls.len()) }.boxed()
+        };
+        self.statuses.ask((), Box::new(together), alone).await
+    }
+
+    #[crate::compiled_once]
+    async fn query(&self, query: Query) -> Result<Page, ClientError> {
+        let shared = &self.client.shared;
+        let is_shared = matches!(query, Query::Confidential { .. } | Query::Signatures(_))
+            && shared.rules.genesis().is_some();
+        let Some(members) = self.client.members().ok().filter(|_| is_shared) else {
+            return self.client.query(query).await;
+        };
+
+        let known = shared.known_height();
+        let page = shared
+            .queries
+            .query_since(&members, known, query, &shared.rules);
+        page.await.map_err(|error| self.client.failed(error))
     }
 }
 
@@ -94,7 +139,7 @@ impl Pages for ClientPages {
     async fn first(&self, query: Query) -> Result<Page, ClientError> {
         let floor = self.floor.load(Ordering::Relaxed);
         let limit = self.client.shared.options.limit;
-        let read = || Box::pin(self.client.query(query.clone()));
+        let read = || self.query(query.clone());
         let (executed, page) = join(self.executed(), read()).await;
         let mut page = page?;
 
@@ -141,6 +186,8 @@ impl Keyring {
         let pages = ClientPages {
             client: client.clone(),
             floor: AtomicU64::new(0),
+            statuses: Batcher::new(),
+            signers: Batcher::new(),
         };
 
         Self(Arc::new(Inner {
@@ -313,16 +360,24 @@ impl Keyring {
         floor.fetch_max(height.0, Ordering::Relaxed);
     }
 
-    /// Returns what each member says about the `wanted` names or keys. It comes without a proof.
+    /// Returns what each member says about the `wanted` names or keys, and possibly about others.
+    /// It comes without a proof.
     pub(super) async fn signers(&self, wanted: &[impl ToString]) -> Vec<Signers> {
-        let names = &Vec::from_iter(wanted.iter().map(ToString::to_string));
+        let names = Vec::from_iter(wanted.iter().map(ToString::to_string));
         let Ok(members) = self.client().members() else {
             return Vec::new();
         };
 
-        let lists =
-            members.ask_most(|api, limit| async move { api.signers_named(names, limit).await });
-        lists.await.into_iter().flatten().collect()
+        let alone = ask_signers(members.clone(), names.clone()).boxed();
+        let together = move |calls: Vec<Vec<String>>| {
+            let mut all = calls.concat();
+            all.sort();
+            all.dedup();
+            let lists = ask_signers(members, all);
+            async move { same_for_all(lists.await, calls.len()) }.boxed()
+        };
+        let signers = &self.0.opener.pages.signers;
+        signers.ask(names, Box::new(together), alone).await
     }
 }
 
