@@ -227,6 +227,10 @@ impl Request {
         self.key.as_deref()
     }
 
+    pub(super) fn is_put(&self) -> bool {
+        self.operation == "put"
+    }
+
     pub(super) fn is_forget(&self) -> bool {
         self.operation == "forget"
     }

@@ -27,7 +27,7 @@ use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
 use consortium_client::committee::Height;
 use consortium_client::confidential::{Keyring, PreparedWrite, private_keys};
 use consortium_client::entries::Entries;
-use consortium_client::unstable::{InFlight, has_lost_race};
+use consortium_client::unstable::has_lost_race;
 use consortium_health::{Reading, Task};
 use tokio::time::sleep;
 
@@ -303,9 +303,9 @@ impl<'a> Sender<'a> {
         self.is_fresh = false;
 
         let mut group = Group::default();
-        let mut in_flight = InFlight::default();
+        let mut round = Box::pin(self.begin_round(requests)).await;
         for request in requests {
-            let write = match self.prepare(request, is_waiting, &mut in_flight).await? {
+            let write = match self.prepare(request, is_waiting, &mut round).await? {
                 Prepared::Send(write) => write,
                 Prepared::Held => continue,
                 Prepared::AfterEarlier => {

@@ -1,11 +1,15 @@
 //! Decides whether a request is signed, held back or refused, and which bytes are signed for it.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consortium_client::committee::Height;
 use consortium_client::confidential::{ConfidentialError, PreparedWrite};
 use consortium_client::entries::{Content, Entry, Unreadable};
 use consortium_client::unstable::{InFlight, WriteKind};
 use consortium_records::unstable::is_total_key;
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 
 use super::Sender;
 use crate::Halt;
@@ -25,17 +29,71 @@ pub(super) enum Prepared {
     Held,
 }
 
+/// What is known while one round of requests is prepared.
+pub(super) struct Round {
+    in_flight: InFlight,
+    /// The writes that have been planned ahead, by the names of their requests.
+    planned: BTreeMap<i64, PreparedWrite>,
+}
+
 impl Sender<'_> {
-    /// Decides what to sign for a request, and adds that to the writes `in_flight`. `is_waiting`
-    /// says that earlier requests are not settled.
+    /// Plans the first of `requests` together, as long as they are puts that need a plan and cannot
+    /// affect each other. This only saves round trips. Each still has its turn in `prepare`, which
+    /// decides whether its plan is used, and reports any failure.
+    pub(super) async fn begin_round(&self, requests: &[Request]) -> Round {
+        let mut ahead = InFlight::default();
+        let mut writes = Vec::new();
+        for request in requests {
+            let is_ready = request.status == Status::Ready
+                && self.reason_to_hold(request).is_none()
+                && !self.suspects.contains_key(&request.name());
+            if !is_ready || !request.is_put() {
+                break;
+            }
+            let Ok(plain) = request.operation(self.keyring, self.floor).boxed().await else {
+                break;
+            };
+
+            let write = request.queued(plain, self.keyring, &self.entries);
+            let depends = write.dependencies().boxed().await;
+            if !depends.is_ok_and(|depends| depends.is_planned) {
+                break;
+            }
+            let is_held_up = ahead.holds_up(&self.entries, &write.operation, WriteKind::Planned);
+            if is_held_up.boxed().await {
+                break;
+            }
+            ahead.add(write.operation.clone(), WriteKind::Planned);
+            writes.push((request.name(), write));
+        }
+
+        let mut planned = BTreeMap::new();
+        if writes.len() > 1 {
+            self.entries.include(Height(self.floor));
+            let mut plans = Vec::new();
+            for (_, write) in &writes {
+                plans.push(write.prepare().boxed());
+            }
+            for ((name, _), plan) in writes.iter().zip(join_all(plans).await) {
+                planned.extend(plan.ok().map(|plan| (*name, plan)));
+            }
+        }
+        Round {
+            in_flight: InFlight::default(),
+            planned,
+        }
+    }
+
+    /// Decides what to sign for a request, and adds that to the `round`. `is_waiting` says
+    /// that earlier requests are not settled.
     pub(super) async fn prepare(
         &mut self,
         request: &Request,
         is_waiting: bool,
-        in_flight: &mut InFlight,
+        round: &mut Round,
     ) -> Result<Prepared, Halt> {
         match request.status {
-            Status::Cancelled => return Ok(send_empty(in_flight)),
+            Status::Cancelled => return Ok(send_empty(round)),
             Status::Unknown => return Ok(self.hold(request)),
             Status::Ready | Status::Waiting => {}
         }
@@ -48,10 +106,10 @@ impl Sender<'_> {
         loop {
             if let Some(UnsentReason { code, message }) = &refusal {
                 self.note(request, Some((code, message))).await?;
-                return Ok(send_empty(in_flight));
+                return Ok(send_empty(round));
             }
 
-            match self.try_to_prepare(request, is_waiting, in_flight).await {
+            match self.try_to_prepare(request, is_waiting, round).await {
                 Ok(Prepared::AfterEarlier) => return Ok(Prepared::AfterEarlier),
                 Ok(prepared) => {
                     if request.status == Status::Waiting {
@@ -125,8 +183,10 @@ impl Sender<'_> {
         &self,
         request: &Request,
         is_waiting: bool,
-        in_flight: &mut InFlight,
+        round: &mut Round,
     ) -> Result<Prepared, Unsent> {
+        let Round { in_flight, planned } = round;
+
         // These requests read the record, which an earlier one may be about to write.
         let expected = request.expected_json();
         let reads_records = request.sets_confidential_fields();
@@ -181,7 +241,10 @@ impl Sender<'_> {
             self.entries.include(Height(self.floor));
         }
 
-        let prepared = write.prepare().await.map_err(Unsent::from);
+        let prepared = match planned.remove(&request.name()) {
+            Some(prepared) => Ok(prepared),
+            None => write.prepare().await.map_err(Unsent::from),
+        };
         let may_change = match &prepared {
             // The client itself compares a value that the members cannot see.
             Ok(prepared) => depends.compares_values && prepared.operation != write.operation,
@@ -239,7 +302,7 @@ impl Sender<'_> {
 }
 
 /// Sends an empty operation in place of a request, whose earlier attempt may still execute instead.
-fn send_empty(in_flight: &mut InFlight) -> Prepared {
-    in_flight.add_unknown();
+fn send_empty(round: &mut Round) -> Prepared {
+    round.in_flight.add_unknown();
     Prepared::Send(empty_operation().into())
 }
