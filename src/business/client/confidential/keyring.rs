@@ -121,8 +121,9 @@ impl ClientPages {
         let shared = &self.client.shared;
         let is_shared = matches!(query, Query::Confidential { .. } | Query::Signatures(_))
             && shared.rules.genesis().is_some();
-        let Some(members) = self.client.members().ok().filter(|_| is_shared) else {
-            return self.client.query(query).await;
+        let members = match self.client.members() {
+            Ok(members) if is_shared => members,
+            Ok(_) | Err(_) => return self.client.query(query).await,
         };
 
         let known = shared.known_height();

@@ -6,8 +6,8 @@
 //! another.
 //!
 //! A draft for other records can quote an erased value too (`crate::quotes`). It loses such a
-//! title, and can still be approved. If its terms have the quote, it ends. An ordinary edit must not
-//! do that, so the desk first checks that the last record with the quote has been erased.
+//! title, and can still be approved. If its terms have the quote, it ends. An ordinary edit must
+//! not do that, so the desk first checks that the last record with the quote has been erased.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -209,7 +209,10 @@ impl State {
     }
 
     fn unconfirmed_nested(&self) -> Option<&Nested> {
-        self.nested.as_ref().filter(|_| self.is_unconfirmed())
+        if !self.is_unconfirmed() {
+            return None;
+        }
+        self.nested.as_ref()
     }
 
     pub(super) fn needs_finished_records(&self) -> bool {
