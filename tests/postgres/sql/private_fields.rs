@@ -478,6 +478,11 @@ fn an_erasure_or_a_reload_after_a_closing_leaves_the_lasting_fields() {
         WHERE key = 'invoices/old/2'";
     rig.shows(rejected, "|6|Grace");
 
+    for name in rig.members_among(&MEMBERS) {
+        let archive = format!("books-{name}");
+        rig.done(&["archive", &archive, &format!("--dir={name}")]);
+    }
+
     // The parts are closed only after their records have been dropped, to which every member must
     // agree. No member serves the books afterwards.
     for _ in 0..4 {
