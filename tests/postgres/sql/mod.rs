@@ -82,9 +82,14 @@ impl Rig {
     /// Makes the members forget where their closed books are, so that they no longer serve them.
     fn forget_archives(&self) {
         for member in crate::tables::MEMBERS {
-            let list = self.path(member).join("books.json");
-            if list.exists() {
-                std::fs::remove_file(list).unwrap();
+            let dir = self.path(member);
+            for dir in [dir.join("databases"), dir] {
+                for file in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+                    let name = file.file_name().to_string_lossy().into_owned();
+                    if name.starts_with("books.") || name.starts_with("archive-") {
+                        std::fs::remove_file(file.path()).unwrap();
+                    }
+                }
             }
         }
     }
