@@ -417,7 +417,7 @@ fn further_responses_to_a_fetch_do_not_order_a_postponed_batch_again() {
     assert!(pool.commit_busy(&ledger, &digests).is_empty());
     assert_eq!(pool.add(member(3), postponed.clone(), NOW), Taken::Late);
 
-    // Nobody has asked for this copy, so it is a retry.
+    // This copy answers no request, so it is a retry.
     assert_eq!(pool.add(member(3), postponed, NOW), Taken::New);
 }
 

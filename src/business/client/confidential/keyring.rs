@@ -93,7 +93,7 @@ async fn ask_signers(members: Members, names: Vec<String>) -> Vec<Signers> {
     lists.await.into_iter().flatten().collect()
 }
 
-/// Gives each of `count` calls the same `answer`.
+/// Returns the result of a batch in which all `count` calls have the same answer.
 fn same_for_all<A: Clone>(answer: A, count: usize) -> Answers<A> {
     Answers {
         each: vec![Some(answer); count],

@@ -113,7 +113,7 @@ pub struct State {
     pub(super) member: String,
     /// The member's clients that are still on the list.
     pub(super) listed: Vec<Listed>,
-    /// The names and keys so far. Nobody is `waiting` or `revoked` in it yet.
+    /// The names and keys so far. Its lists `waiting` and `revoked` are still empty.
     pub(super) progress: Outcome,
 }
 
@@ -156,7 +156,7 @@ impl List {
         &self.path
     }
 
-    /// Gives the listed clients of `member` the limits in `records`, and returns the other changes.
+    /// Applies the limits in `records` to the member's listed clients. Returns the other changes.
     fn update(&mut self, member: &str, records: Vec<Record>) -> Taken {
         let mut taken = Taken::default();
         for Record { client, change, .. } in records {

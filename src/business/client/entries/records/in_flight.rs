@@ -57,9 +57,9 @@ type Keys = BTreeSet<Vec<u8>>;
 #[derive(Default)]
 struct Footprint {
     changes: Keys,
-    /// What the client reads before it signs.
+    /// The keys that the client reads before it signs.
     inputs: Keys,
-    /// What the client or the members read.
+    /// The keys that the client or the members read.
     reads: Keys,
 }
 

@@ -29,7 +29,7 @@ pub(super) enum Prepared {
     Held,
 }
 
-/// What is known while one round of requests is prepared.
+/// The state of the sender while it prepares one round of requests.
 pub(super) struct Round {
     in_flight: InFlight,
     /// The writes that have been planned ahead, by the names of their requests.
