@@ -20,7 +20,7 @@ from .errors import Error, Incomplete
 from .events import Change, Event
 from .keys import File, Key
 from .listing import PendingListing
-from .native import Wait, exception, wait_in_loop
+from .native import Wait, wait_in_loop
 from .proofs import Disclosed, Genesis, Page
 from .proposals import Proposal
 from .records import Entry, Moment, Space
@@ -298,9 +298,6 @@ class AsyncClient:
             id=id,
             with_receipt=True,
         )
-        if not proposed["agreement"]:
-            message = "an earlier attempt has made the proposal, so look it up with `agreements`"
-            raise exception({"kind": "refused", "code": "already_executed", "message": message})
         return Proposed(self._connection, proposed)
 
     async def accept(self, agreement: str, *, id: str | None = None) -> Accepted:

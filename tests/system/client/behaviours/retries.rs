@@ -32,9 +32,15 @@ fn a_retry_survives_restores_and_a_new_key() {
     Topic::new("--members 1")
         .quick_with(&[])
         .prepare(set_up_member)
-        .then(rows![each_kind_of_write_executes])
+        .then(rows![
+            each_kind_of_write_executes,
+            one_of_two_agreements_executes,
+        ])
         .restore("first")
-        .then(rows![a_successor_recognises_every_retry])
+        .then(rows![
+            a_successor_recognises_every_retry,
+            a_proposal_without_its_result_succeeds_only_while_its_agreement_is_open,
+        ])
         .restore("second")
         .then(rows![
             a_second_successor_recognises_every_retry,
@@ -59,6 +65,13 @@ fn plain(scene: &Scene<'_>, rest: &str) -> String {
 /// Returns a call that sets `key` to "new", and has that key as its id.
 fn named(call: &str, key: &str) -> Value {
     with(write(call, key, "new"), &json!({ "id": key }))
+}
+
+/// Returns a proposal that has its key as its id.
+fn named_proposal(scene: &Scene<'_>, rest: &str) -> Value {
+    let key = plain(scene, rest);
+    let proposal = propose("member-0", &json!([[key, "1"]]));
+    with(proposal, &json!({ "id": key }))
 }
 
 fn private(scene: &Scene<'_>, rest: &str) -> String {
@@ -166,6 +179,14 @@ fn each_kind_of_write_executes(scene: &mut Scene<'_>) {
     scene.connect_to_all();
 }
 
+fn one_of_two_agreements_executes(scene: &mut Scene<'_>) {
+    scene.sign_as("owner");
+    scene.ok(&named_proposal(scene, "open"));
+    let agreement = scene.ok(&named_proposal(scene, "executed"));
+    let agreement = agreement.as_str().expect("an id");
+    scene.run(&format!("agreement accept {agreement} --as member-0"));
+}
+
 fn the_owner_replaces_its_key(scene: &mut Scene<'_>) {
     scene.sign_as("owner");
     let name = scene.signer.clone();
@@ -182,11 +203,7 @@ fn the_owner_replaces_its_key(scene: &mut Scene<'_>) {
 
 fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
     each_kind_of_write_executes(scene);
-    let deal = plain(scene, "deal");
-    let proposal = with(
-        propose("member-0", &json!([[deal, "1"]])),
-        &json!({ "id": deal }),
-    );
+    let proposal = named_proposal(scene, "deal");
     let agreement = scene.ok(&proposal);
 
     the_owner_replaces_its_key(scene);
@@ -256,6 +273,24 @@ fn a_successor_recognises_every_retry(scene: &mut Scene<'_>) {
     for call in all_writes(scene) {
         is_recognised(scene, &call);
         has_executed_once(scene, &call);
+    }
+}
+
+fn a_proposal_without_its_result_succeeds_only_while_its_agreement_is_open(scene: &mut Scene<'_>) {
+    scene.sign_as("owner");
+    let executed = named_proposal(scene, "executed");
+    if scene.is_command_line() {
+        is_refused(scene, &executed, "agreement_not_open");
+    } else {
+        let reply = scene.call(&executed);
+        assert_eq!(reply["code"], "already_executed", "{reply}");
+    }
+
+    // The Rust driver only submits the operation, and does not look for the agreement.
+    if scene.name != "rust" {
+        let agreement = scene.ok(&named_proposal(scene, "open"));
+        let agreement = agreement.as_str().expect("an id");
+        scene.run(&format!("agreement reject {agreement} --as member-0"));
     }
 }
 

@@ -100,8 +100,7 @@ pub(crate) async fn execute(
     let result = done.result();
     let mut fields = done.into_fields(fetched);
     if is_proposal {
-        let id = str::from_utf8(&result).ok().filter(|id| !id.is_empty());
-        fields.extend(fields! { "agreement": id });
+        fields.extend(fields! { "agreement": &*String::from_utf8_lossy(&result) });
     }
     if is_acceptance {
         let text = String::from_utf8_lossy(&result);
@@ -133,9 +132,8 @@ async fn perform(
             let mut done = finish(entries.propose(*proposal), id).await?;
             if done.submitted.is_none()
                 && let Some(id) = id
-                && let Ok(Some(agreement)) = entries.agreement_opened_with(id).await
             {
-                done.earlier_result = agreement.id.to_string().into();
+                done.earlier_result = earlier_proposal(&entries, id).await?.to_string().into();
             }
             Ok(done)
         }
@@ -241,6 +239,19 @@ async fn submit(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Returns the agreement of the proposal with `id`, whose result the members no longer have.
+async fn earlier_proposal(entries: &Entries, id: &str) -> Result<Digest, Error> {
+    // The proposal has succeeded, so a failed search must not get a code that suggests otherwise.
+    let advice = match entries.agreement_opened_with(id).await {
+        Ok(Some(agreement)) => return Ok(agreement.id),
+        Ok(None) => "its agreement is no longer open, so check the history of its keys",
+        Err(_) => "its result is gone, so look for it among the open agreements",
+    };
+
+    let message = format!("the proposal with this id has already succeeded, but {advice}");
+    Err(Error::new("refused", "already_executed", &message))
 }
 
 async fn accept(
