@@ -59,15 +59,26 @@ import { placeholderChanges, readUpdate, titleOf } from "./updates.js";
  * @property {{member: string, location: string | null}[]} copies
  */
 /**
+ * @typedef {object} ClosingRequest
+ * @property {Uint8Array} prefix
+ * @property {Stamp} requestedBy
+ * @property {string} expires
+ * @property {string[]} agreed
+ * @property {string[]} awaited
+ * @property {string | null} contents
+ */
+/** @typedef {{key: Uint8Array, version: number | null, erasedBy: Stamp}} Erasure */
+/**
  * The fields that a page has if its query is one of this module.
  * @typedef {Partial<FoundRules & {provenance: Provenance | null, confidential: ConfidentialSpace |
  *   null, succeeded: string | null, grants: StoredGrant[], readingKeys: AnnouncedKey[],
  *   signatures: StoredSignature[], agreements: Agreement[], closings: Closing[],
- *   closed: Closing[]}>} Fields
+ *   closingRequests: ClosingRequest[], erasures: Erasure[], closed: Closing[]}>} Fields
  */
 
 const STATES = /** @type {const} */ (["open", "executed", "rejected", "expired"]);
 const PHASES = /** @type {const} */ (["sealing", "copying", "dropping", "closed"]);
+const ALL_VERSIONS = 2n ** 64n - 1n;
 
 /** @param {string} kind @param {ArrayLike<number>[]} parts */
 const row = (kind, ...parts) => join([bytes(kind), ...parts]);
@@ -133,6 +144,16 @@ export function answerFormat3(walk, page, now) {
     case "closings": {
       const found = (page.closings = /** @type {Closing[]} */ ([]));
       return overlapping(walk, row("z"), query, (key, body) => found.push(readClosing(key, body)));
+    }
+    case "closing-requests": {
+      const found = (page.closingRequests = /** @type {ClosingRequest[]} */ ([]));
+      return overlapping(walk, row("b"), query, (key, body) => found.push(readRequest(key, body)));
+    }
+    case "erasures": {
+      const found = (page.erasures = /** @type {Erasure[]} */ ([]));
+      return eachRow(walk, row("q"), query, (key, stored) => {
+        return found.push(readErasure(key, stored.body()));
+      });
     }
     default:
       throw new ProofError("the query is of an unknown kind");
@@ -302,6 +323,36 @@ function readClosing(prefix, body) {
   });
   // The rest says how far the members' work has come.
   return { prefix, closedBy, phase, forgettable, copies };
+}
+
+/** @param {Uint8Array} prefix @param {Uint8Array} body @returns {ClosingRequest} */
+function readRequest(prefix, body) {
+  const reader = new Reader(body);
+  const requestedBy = readStamp(reader);
+  reader.part(8); // The account that pays.
+  const expires = timeOf(reader.wide());
+  const agreed = reader.list(16, () => reader.text(8));
+  const awaited = reader.list(16, () => reader.text(8));
+
+  // Before format 7, the members examine no records, and the row ends here.
+  let contents = null;
+  if (reader.rest.length > 0) {
+    const digestSoFar = reader.digest();
+    reader.take(8); // The height of the last write.
+    const nextRow = reader.part();
+    if (nextRow.length === 0) contents = digestSoFar;
+  }
+  reader.end();
+  return { prefix, requestedBy, expires, agreed, awaited, contents };
+}
+
+/** @param {Uint8Array} key @param {Uint8Array} body @returns {Erasure} */
+function readErasure(key, body) {
+  return paid(body, (reader) => {
+    const highest = reader.big();
+    const version = highest === ALL_VERSIONS ? null : Number(highest);
+    return { key, version, erasedBy: readStamp(reader) };
+  });
 }
 
 /** @param {Uint8Array} body @returns {AnnouncedKey} */

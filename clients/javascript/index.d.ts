@@ -227,6 +227,8 @@ export type Query =
   | ({ name: "diff"; since: Moment; until: Moment } & Range)
   | ({ name: "spaces" } & Range)
   | ({ name: "closings" } & Range)
+  | ({ name: "closing-requests" } & Range)
+  | ({ name: "erasures" } & Range)
   | { name: "rules"; prefix: Uint8Array; at: Moment }
   | { name: "confidential"; key: Uint8Array; reader: string | null; from: number; limit: number }
   | { name: "reading-keys"; keys: string[] }
@@ -261,6 +263,8 @@ export interface ProvedPage extends Proved {
   /** Members have not verified them. A subject is a signing key or the id of a space. */
   signatures?: { subject: string; signer: string; signature: Uint8Array }[];
   closings?: Closing[];
+  closingRequests?: ClosingRequest[];
+  erasures?: Erasure[];
 }
 
 /** The whole answer to one query. It lacks only the keys under the prefixes in `closed`. */
@@ -283,6 +287,25 @@ export interface Closing {
   forgettable: boolean;
   /** The members that have agreed, each with the location of its copy if it has one. */
   copies: { member: string; location: string | null }[];
+}
+
+/** A request to close a prefix, which waits for the consents of the companies in `awaited`. */
+export interface ClosingRequest {
+  prefix: Uint8Array;
+  requestedBy: Stamp;
+  expires: string;
+  agreed: string[];
+  awaited: string[];
+  /** The digest of the records, once the members have examined them all. */
+  contents: string | null;
+}
+
+/** The erasure of a key's values after a closing had frozen it. */
+export interface Erasure {
+  key: Uint8Array;
+  /** The last erased version, or null for all. In that case, the key may never have existed. */
+  version: number | null;
+  erasedBy: Stamp;
 }
 
 export interface EventOptions {

@@ -23,6 +23,8 @@ const LISTS = /** @type {const} */ ([
   "differences",
   "spaces",
   "closings",
+  "closingRequests",
+  "erasures",
   "grants",
   "agreements",
 ]);

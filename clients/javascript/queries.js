@@ -18,7 +18,7 @@ import { keyPart } from "./operations.js";
  *   | {name: "histories", version: number | null, at: Moment} & Range
  *   | {name: "diff", since: Moment, until: Moment} & Range
  *   | {name: "spaces"} & Range
- *   | {name: "closings"} & Range
+ *   | {name: "closings" | "erasures" | "closing-requests"} & Range
  *   | {name: "rules", prefix: Uint8Array, at: Moment}
  *   | {name: "confidential", key: Uint8Array, reader: string | null, from: number, limit: number}
  *   | {name: "reading-keys", keys: string[]}
@@ -32,7 +32,7 @@ import { keyPart } from "./operations.js";
 const NAMES = /** @type {const} */ ([
   ...["record", "list", "history", "diff", "spaces"],
   ...["rules", "confidential", "reading-keys", "agreement", "agreements", "provenance"],
-  "closings",
+  ...["closings", "erasures", "closing-requests"],
 ]);
 const FIRST = 0x20;
 const LATER_TAGS = { histories: 0x2e, signatures: 0x2f, "agreement-terms": 0x34 };
@@ -117,6 +117,8 @@ export function readQuery(data) {
     diff: () => ({ ...range(), since: moment(), until: moment() }),
     spaces: range,
     closings: range,
+    erasures: range,
+    "closing-requests": range,
     rules: () => ({ prefix: reader.part(), at: moment() }),
     confidential: () => ({
       key: reader.part(),

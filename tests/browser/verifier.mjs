@@ -229,6 +229,17 @@ test("each kind of proof is shown, and users' text stays text", async () => {
     await assertInert(index, pattern);
   }
 
+  // No command saves the proofs of these queries.
+  for (const [route, pattern] of [
+    ["erasures", /0 erasures of closed keys under people\//],
+    ["closing-requests", /0 requests to close a prefix/],
+  ]) {
+    const response = await fetch(`${ledger.apis[0]}/v1/${route}?prefix=people/&certified=true`);
+    const { proof } = await response.json();
+    write(`${route}.proof`, new Verifier(ledger.genesis).check(proof).proof);
+    await assertInert(route, pattern);
+  }
+
   await assert.rejects(run("get nothing --proof absent.proof"), /is proved absent/);
   await assertProof("absent.proof", /nothing had no value/);
 

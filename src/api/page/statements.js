@@ -249,6 +249,27 @@ function ofAnswer(page, closed) {
         say`these closed prefixes overlapped the keys${under} ${now}.${part}`,
         closingsTable(page.closings ?? []),
       ];
+    case "closing-requests": {
+      const rows = (page.closingRequests ?? []).map(({ prefix, awaited, expires }) => {
+        return [show.data(prefix), show.words(awaited.join(", ")), show.time(expires)];
+      });
+      const those = show.count(rows.length, "request");
+      return [
+        say`${those} to close a prefix overlapped the keys${under} ${now}.${part}`,
+        table(["Prefix", "Waits for", "Expires"], rows),
+      ];
+    }
+    case "erasures": {
+      const rows = (page.erasures ?? []).map(({ key, version, erasedBy }) => {
+        const versions = version === null ? "all, if any" : `up to ${show.number(version)}`;
+        return [show.data(key), versions, show.signer(erasedBy), show.time(erasedBy.time)];
+      });
+      const those = show.count(rows.length, "erasure");
+      return [
+        say`the ledger listed ${those} of closed keys${under} ${now}.${part}`,
+        table(["Key", "Versions", "Signer", "Time"], rows),
+      ];
+    }
     case "rules":
       return [say`this was the state of the rules of ${query.prefix} ${at}.`, rulesTable(page)];
     case "confidential": {
