@@ -106,15 +106,18 @@ impl Desk {
             draft.stage = Stage::Waiting;
         }
 
-        if !draft.is_purged {
-            self.drop_terms(&mut draft)?;
-            self.save_draft(&draft).await?;
-        }
         if !case.is_undecided() {
+            if !draft.is_purged {
+                self.drop_terms(&mut draft)?;
+                self.save_draft(&draft).await?;
+            }
             return Ok(());
         }
 
+        // One save must do both. Without its terms the draft may have no quotes, and then neither
+        // a request nor a later review would wait for its end.
         self.require_unsent(&draft).await?;
+        self.drop_terms(&mut draft)?;
         draft.stage = Stage::Erased;
         self.save_draft(&draft).await?;
         self.note_ending(&case, Ending::Erased, None, rulebook)
