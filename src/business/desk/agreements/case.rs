@@ -487,10 +487,10 @@ impl Desk {
     }
 
     pub(crate) fn draft(&self, id: &Digest) -> Result<Option<Draft>, Problem> {
-        match self.store.get(Shelf::DecidedDraft, id)? {
-            Some(draft) => Ok(Some(draft)),
-            None => self.store.get(Shelf::Draft, id),
-        }
+        // In the other order, both reads could miss a draft that `save_draft` moves meanwhile.
+        let undecided = self.store.get(Shelf::Draft, id)?;
+        let decided = self.store.get(Shelf::DecidedDraft, id)?;
+        Ok(decided.or(undecided))
     }
 
     /// Moves a draft that has been decided out of the inbox's way.
