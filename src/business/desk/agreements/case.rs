@@ -465,11 +465,13 @@ impl Desk {
             return Ok(true);
         };
 
+        // The erasure of a hidden key leaves its old row until the space has been listed again.
+        let is_loaded = self.mirror.last_known().is_loaded(&space.name);
         if let Some(row) = self.mirror.last_known_row(&seen.key) {
             if seen.may_be_erased_in(&row) {
                 return Ok(true);
             }
-            if row.changed_at_us() == seen.time_us {
+            if is_loaded && row.changed_at_us() == seen.time_us {
                 return Ok(false);
             }
         }
