@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::private_fields::shell::assert_contains;
 use crate::python::interpreter;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -34,8 +35,12 @@ fn the_wheel_and_the_npm_package_run_the_programs_of_the_manual() {
     run("steps/clients", &[modules, packages.path(), &python]);
     let said = run("checks/clients", &[packages.path(), program]);
 
-    // The last program of each page shows the value that both parties have agreed on.
+    // The output of each program follows a line that ends with a colon.
     let (python, javascript) = said.split_once("javascript.md").expect("both pages run");
-    assert!(python.contains("b'price 120'"), "{said}");
-    assert!(javascript.contains("deals/17 price 120"), "{said}");
+    assert_contains(python, &[":\ndenied: ", "('alice',) b'120 EUR'\n", "invoices/19"]);
+    assert_contains(python, &[":\nboth parties sign\n", "/17' b'price 120' ('alice', 'bob')"]);
+    assert_contains(
+        javascript,
+        &[":\nboth parties sign\n", "deals/17 price 120 [ 'alice/maker', 'bob/bank' ]"],
+    );
 }

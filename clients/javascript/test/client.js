@@ -10,7 +10,7 @@ import { inspect } from "node:util";
 
 import { bytes } from "../bytes.js";
 import { Client, ConfidentialError, Key, LedgerError, ProofError, text } from "../index.js";
-import { all, blocksOf, Front, Ledger } from "./support.js";
+import { all, Front, Ledger } from "./support.js";
 
 let ledger, client, maker, bank, front;
 
@@ -20,8 +20,7 @@ before(async () => {
   await ledger.run("client", "add", "maker", "--dir", "ledger", "--as", "alice");
   await ledger.run("client", "add", "bank", "--dir", "ledger", "--as", "bob");
   const named = async (name) => {
-    writeFileSync(join(ledger.folder, `${name}.key`), ledger.read(`home/${name}.key`));
-    return ledger.client({ key: await Key.fromText(ledger.read(`${name}.key`)) });
+    return ledger.client({ key: await Key.fromText(ledger.read(`home/${name}.key`)) });
   };
   [client, maker, bank] = [await ledger.client(), await named("maker"), await named("bank")];
 });
@@ -292,10 +291,4 @@ test("a reader is added to a confidential space, and removed", async () => {
   await verify(await bank.confidential.disclose(`${offers}1`));
   await maker.confidential.changeReaders(offers, { remove: ["bob/bank"] });
   assert.equal((await maker.confidential.space(offers)).space.epoch, 2);
-});
-
-test("the manual's example of rules and agreements runs", async () => {
-  const example = blocksOf("docs/use/javascript.md", "js").find((js) => js.includes("propose"));
-  const shown = await ledger.node(example, ...ledger.apis);
-  assert.match(shown, /^both parties sign\n.*17 price 120 \[ 'alice\/maker', 'bob\/bank' \]/s);
 });

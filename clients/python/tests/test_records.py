@@ -1,14 +1,10 @@
 """Writes and reads of a healthy ledger."""
 
 import json
-import os
 import pickle
-import subprocess
-import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 from consortium import Client, Error, InvalidArgument, Key, Refused, Rejected, Space
@@ -161,12 +157,3 @@ class Records(Ledger):
         for kind in (Error, OSError):
             with self.assertRaisesRegex(kind, "file/home"):
                 Key.named("any", self.folder / "file/home")
-
-    def test_the_example_of_the_manual_runs(self) -> None:
-        page = Path(os.environ["TEST_PAGE"]).read_text()
-        example = page.split("```python\n")[1].split("```")[0]
-        env = os.environ | {"CONSORTIUM_HOME": str(self.folder / "manual")}
-        said = subprocess.check_output([sys.executable, "-c", example], cwd=self.folder, env=env)
-        self.assertRegex(said.decode(), r"(?s)^denied: .* \('alice',\) b'120 EUR'\n.*invoices/19")
-        files = ["--genesis", "ledger/genesis.json", "--proof", "invoices.proof"]
-        self.assertTrue(self.verb("verify", *files)["ok"])

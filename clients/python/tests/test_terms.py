@@ -4,8 +4,6 @@ import asyncio
 import json
 import os
 import random
-import subprocess
-import sys
 import unittest
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -122,13 +120,6 @@ class Terms(Ledger):
         self.assertEqual((newer.rule_set, newer.signers), (found[3], ("bob",)))
         self.assertIsNone(alice.provenance("invoices/1", 3))
         self.check_strictly(older.proof, b"r")
-
-    def test_the_example_of_the_manual_runs(self) -> None:
-        [example] = Path(os.environ["TEST_PAGE"]).read_text().split("```python\n")[4:]
-        command = [sys.executable, "-c", example.split("```")[0]]
-        env = os.environ | {"CONSORTIUM_HOME": str(self.folder / "manual")}
-        said = subprocess.check_output(command, cwd=self.folder, env=env, text=True)
-        self.assertRegex(said, r"(?s)^both parties sign\n.*/17' b'price 120' \('alice', 'bob'\)")
 
     def test_a_dry_run_names_the_rule_and_writes_nothing(self) -> None:
         alice = self.alice
