@@ -28,12 +28,6 @@ const ENOUGH: usize = 3 * SIZE.clients * SIZE.under_way;
 const VERIFY: &str = "verify --genesis ledger/genesis.json";
 
 #[test]
-#[ignore = "long: most other tests use this engine"]
-fn certified_proves_and_survives() {
-    proves_and_survives("--group-engine certified");
-}
-
-#[test]
 #[ignore = "long: the test of finished rounds also runs this engine"]
 fn quorum_broadcast_proves_and_survives() {
     proves_and_survives("--group-engine quorum-broadcast");

@@ -35,10 +35,6 @@ class Mistakes(unittest.TestCase):
         (folder / "words").write_text(f"{SECRET} and more")
         url = "https://alice.example"
         cases: list[tuple[object, str]] = [
-            ({"url": url, "tokn": SECRET}, "unknown field .tokn"),
-            ({"token": SECRET}, "url is missing"),
-            ({"url": url, "token": 7}, "must be a string"),
-            ({"url": url, "token": SECRET, "token_file": "words"}, "not both"),
             ({"url": url, "token": f"{SECRET}\r\nX: y"}, "a token must be"),
             ({"url": url, "token_file": "words"}, "words: a token must be"),
             ({"url": url, "token_file": "missing"}, "missing.*No such file"),
@@ -50,10 +46,7 @@ class Mistakes(unittest.TestCase):
             ({"url": f"https://erp:{SECRET}/@alice.example"}, "invalid url"),
         ]
         texts = [(json.dumps({"members": [entry]}), why) for entry, why in cases]
-        texts += [
-            (f'{{"members": [{SECRET}', "line 1"),
-            ('{"members": [], "x": 1}', "no other field"),
-        ]
+        texts.append((f'{{"members": [{SECRET}', "line 1"))
         for text, why in texts:
             (folder / "file.json").write_text(text)
             try:

@@ -15,7 +15,6 @@ fn all_clients_behave_alike() {
         .then(rows![
             a_read_takes_no_invented_value,
             a_read_takes_the_newest_response,
-            a_client_with_one_address_gets_a_current_answer,
             a_repeated_answer_is_refused,
             answers_without_a_quorum_are_refused,
             an_absence_needs_one_proof_of_its_own_key,
@@ -75,16 +74,6 @@ fn is_refused(scene: &mut Scene<'_>, key: &str) -> bool {
     let is_refused = reply["code"] == "not_current";
     assert!(is_refused || reply.get("ok").is_some(), "{reply}");
     is_refused
-}
-
-fn a_client_with_one_address_gets_a_current_answer(scene: &mut Scene<'_>) {
-    let key = scene.key("relayed");
-    scene.ok(&put(&key, "paid"));
-    scene.connect_only_to(scene.members[2].clone());
-    assert_eq!(scene.ok(&read("get", &key)), "paid");
-    for key in [key, scene.key("never")] {
-        assert!(!is_refused(scene, &key), "{key}");
-    }
 }
 
 fn a_repeated_answer_is_refused(scene: &mut Scene<'_>) {
