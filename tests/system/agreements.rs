@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 use crate::support::{Dev, Place, apis, code};
 
-fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     let words = ["--dir", "ledger"].into_iter().chain(line.split(' '));
     words.collect()
 }
 
-fn done(place: &Place, line: &str) -> String {
+pub(crate) fn done(place: &Place, line: &str) -> String {
     place.done(&words(line))
 }
 
@@ -26,7 +26,7 @@ fn propose(place: &Place, line: &str) -> String {
 }
 
 #[track_caller]
-fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
+pub(crate) fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
     place.fails(&words(line), exit, want);
 }
 

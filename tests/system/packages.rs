@@ -37,10 +37,22 @@ fn the_wheel_and_the_npm_package_run_the_programs_of_the_manual() {
 
     // The output of each program follows a line that ends with a colon.
     let (python, javascript) = said.split_once("javascript.md").expect("both pages run");
-    assert_contains(python, &[":\ndenied: ", "('alice',) b'120 EUR'\n", "invoices/19"]);
-    assert_contains(python, &[":\nboth parties sign\n", "/17' b'price 120' ('alice', 'bob')"]);
+    assert_contains(
+        python,
+        &[":\ndenied: ", "('alice',) b'120 EUR'\n", "invoices/19"],
+    );
+    assert_contains(
+        python,
+        &[
+            ":\nboth parties sign\n",
+            "/17' b'price 120' ('alice', 'bob')",
+        ],
+    );
     assert_contains(
         javascript,
-        &[":\nboth parties sign\n", "deals/17 price 120 [ 'alice/maker', 'bob/bank' ]"],
+        &[
+            ":\nboth parties sign\n",
+            "deals/17 price 120 [ 'alice/maker', 'bob/bank' ]",
+        ],
     );
 }

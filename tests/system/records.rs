@@ -5,6 +5,7 @@
 
 use std::fs;
 
+use crate::agreements::words;
 use crate::support::{Dev, Place, apis, assert_error, code, connect, err};
 use bytes::Bytes;
 use consortium::application::records::{Condition, Moment, Query, Range, Transaction};
@@ -14,14 +15,6 @@ use consortium::crypto::{Digest, Domain, SecretKey};
 use serde_json::{Value, json};
 
 const NAMES: [&str; 2] = ["--names", "alice,bob,carol,dave"];
-
-/// The words of `line`, for the ledger of `dev`.
-fn words(line: &str) -> Vec<&str> {
-    ["--dir", "ledger"]
-        .into_iter()
-        .chain(line.split(' '))
-        .collect()
-}
 
 /// Runs what must be refused; gives what it says.
 fn refused(place: &Place, line: &str, want: i32) -> String {

@@ -10,6 +10,7 @@ use consortium_testing::tiered;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
+use crate::agreements::{assert_fails, done, words};
 use crate::private_fields::shell::assert_contains;
 use crate::support::{Dev, Place, code, err};
 
@@ -17,20 +18,6 @@ const RULES: &str = r#""both sign" = '''old == null || new.holder == old.holder
     || (signed(old.holder) && signed(new.holder))'''"#;
 /// A value that must never appear in a member's blocks.
 const SECRET: &str = "secret-4711";
-
-fn words(line: &str) -> Vec<&str> {
-    let words = ["--dir", "ledger"].into_iter().chain(line.split(' '));
-    words.collect()
-}
-
-fn done(place: &Place, line: &str) -> String {
-    place.done(&words(line))
-}
-
-#[track_caller]
-fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
-    place.fails(&words(line), exit, want);
-}
 
 #[test]
 fn fields_are_set_in_every_kind_of_space_and_handed_over_in_one_agreement() {

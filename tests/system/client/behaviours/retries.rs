@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
+use super::safeguards::refused;
 use crate::client::calls::{create_space, propose, read, with, write};
 use crate::client::liar::Liar;
 use crate::client::scene::Scene;
@@ -120,12 +121,6 @@ fn is_recognised(scene: &mut Scene<'_>, call: &Value) {
 }
 
 #[track_caller]
-fn is_refused(scene: &mut Scene<'_>, call: &Value, text: &str) {
-    let message = scene.fails(call, "failed");
-    assert!(message.contains(text), "{call}: {message}");
-}
-
-#[track_caller]
 fn has_executed_once(scene: &mut Scene<'_>, call: &Value) {
     scene.settle();
     let history = scene.ok(&read("history", call["key"].as_str().expect("a key")));
@@ -211,7 +206,7 @@ fn a_retry_with_a_new_key_gets_the_first_result(scene: &mut Scene<'_>) {
     assert_eq!(scene.ok(&proposal), agreement);
     for call in all_writes(scene) {
         scene.ok(&call);
-        is_refused(scene, &with_other_value(call.clone()), CONFLICT);
+        refused(scene, &with_other_value(call.clone()), CONFLICT);
         has_executed_once(scene, &call);
     }
 
@@ -266,7 +261,7 @@ fn a_successor_recognises_every_retry(scene: &mut Scene<'_>) {
         is_recognised(scene, &call);
     }
     for call in all_writes(scene) {
-        is_refused(scene, &with_other_value(call), CONFLICT);
+        refused(scene, &with_other_value(call), CONFLICT);
     }
 
     scene.move_to_home("first");
@@ -280,7 +275,7 @@ fn a_proposal_without_its_result_succeeds_only_while_its_agreement_is_open(scene
     scene.sign_as("owner");
     let executed = named_proposal(scene, "executed");
     if scene.is_command_line() {
-        is_refused(scene, &executed, "agreement_not_open");
+        refused(scene, &executed, "agreement_not_open");
     } else {
         let reply = scene.call(&executed);
         assert_eq!(reply["code"], "already_executed", "{reply}");
@@ -311,7 +306,7 @@ fn a_successor_recognises_the_retries_of_a_replaced_key(scene: &mut Scene<'_>) {
     scene.move_to_home("third");
     for call in all_writes(scene) {
         is_recognised(scene, &call);
-        is_refused(scene, &with_other_value(call.clone()), CONFLICT);
+        refused(scene, &with_other_value(call.clone()), CONFLICT);
         has_executed_once(scene, &call);
     }
 
@@ -330,6 +325,6 @@ fn a_retry_that_cannot_be_compared_is_refused_safely(scene: &mut Scene<'_>) {
     scene.settle();
 
     let history = scene.ok(&read("history", &key));
-    is_refused(scene, &forgettable_write(scene), IN_USE);
+    refused(scene, &forgettable_write(scene), IN_USE);
     assert_eq!(scene.ok(&read("history", &key)), history);
 }

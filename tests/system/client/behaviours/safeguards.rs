@@ -123,7 +123,7 @@ fn assert_nothing_is_sent(scene: &mut Scene<'_>, calls: impl FnOnce(&mut Scene<'
 }
 
 #[track_caller]
-fn refused(scene: &mut Scene<'_>, call: &Value, reason: &str) {
+pub(super) fn refused(scene: &mut Scene<'_>, call: &Value, reason: &str) {
     let message = scene.fails(call, "failed");
     assert!(message.contains(reason), "{call}: {message}");
 }

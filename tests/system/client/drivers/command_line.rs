@@ -165,7 +165,6 @@ impl<'a> CommandLine<'a> {
         let mut command = self.command(call, &["space", "create", text(&call["prefix"])]);
         command.args(["--writers", &list(&call["writers"])]);
         command.args((call["mode"] == "once").then_some("--once"));
-        command.args((call["mode"] == "grow").then_some("--grow"));
         command.args((call["forgettable"] == true).then_some("--forgettable"));
         command.args((call["hide_keys"] == true).then_some("--hide-keys"));
         if call["readers"].is_array() {

@@ -1,7 +1,6 @@
 //! Performs calls with the Rust client.
 //!
 //! A call that mentions `_private/` goes through the `Keyring`, and any other through the `Client`.
-//! The field `keyring` (true or false) overrides that choice.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -128,11 +127,7 @@ impl Connection {
             "accept" => {
                 let id = text(&call["agreement"]).parse().expect("an id");
                 let agreement = client.agreement(id).await?.answer.agreements.remove(0);
-                let submitted = if call["keyring"] == false {
-                    client.accept(&agreement).await?
-                } else {
-                    keyring.accept(&agreement).await?
-                };
+                let submitted = keyring.accept(&agreement).await?;
                 let operation = encode(&Operation::Accept(id, agreement.transaction))?;
                 self.outcome(&operation, submitted).await
             }
@@ -392,8 +387,7 @@ impl Connection {
 }
 
 fn uses_keyring(call: &Value) -> bool {
-    let is_private = || call.to_string().contains(&format!("\"{PRIVATE}"));
-    call["keyring"].as_bool().unwrap_or_else(is_private)
+    call.to_string().contains(&format!("\"{PRIVATE}"))
 }
 
 fn names<T: FromIterator<Who>>(field: &Value) -> Result<T, Failure> {
