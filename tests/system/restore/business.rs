@@ -1,11 +1,13 @@
 //! A ledger's business continues on a successor whose founders have their saved identity keys.
 
-use std::fs;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
+use std::process::Output;
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, Place, with_changed};
+use crate::support::{Dev, Place, assert_error, code, err, with_changed};
 
 const DEALS: &str = "_private/alice/deals/";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
@@ -31,6 +33,33 @@ impl Shell {
             .filter(|it| it.to_string_lossy().contains(part))
             .min()
             .expect("an entry")
+    }
+
+    /// Writes the deal `number` as `alice/billing`, on a machine with a `home` of its own.
+    fn write_from(&self, home: &str, number: u32, dir: &str) -> Output {
+        let home = self.0.path(home);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&home);
+        created.expect("a directory");
+        fs::copy(self.0.path("home/billing.key"), home.join("billing.key")).expect("copied");
+
+        let line = format!("submit put {DEALS}{number} secret --key billing --dir {dir}");
+        let mut command = self.0.program(&line);
+        command
+            .env("CONSORTIUM_HOME", home)
+            .output()
+            .expect("it runs")
+    }
+
+    /// Checks that `home` can write a deal which `alice/viewer` cannot decrypt, because of `error`.
+    fn assert_writes_in_secret(&self, home: &str, number: u32, dir: &str, error: &str) {
+        let written = self.write_from(home, number, dir);
+        assert_eq!(code(&written), 0, "{home}: {}", err(&written));
+
+        let get = format!("get {DEALS}{number} --dir {dir} --key");
+        assert_eq!(self.done(&format!("{get} billing")), "secret");
+        let refused = self.0.run(&format!("{get} viewer"));
+        assert_ne!(code(&refused), 0);
+        assert_error(&err(&refused), error);
     }
 
     pub(super) fn keep_identity(&self, name: &str, dir: &str) {
@@ -64,6 +93,45 @@ fn saved_identities_and_an_archive_bring_everything_back() {
     damage_a_database(&shell);
 }
 
+#[test]
+fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
+    let shell = Shell(Place::new());
+    let adopt = |readers: &str, dir: &str| {
+        let space = "[spaces.deals]\nowner = 'alice'\nwriters = ['alice']";
+        let text = format!("edition = 2\n{space}\nreaders = [{readers}]\n");
+        shell.0.write("rulebook.toml", &text);
+        shell.done(&format!(
+            "rulebook propose rulebook.toml --as alice --dir {dir}"
+        ));
+    };
+
+    let dev = Dev::start(&shell.0, "--names alice");
+    shell.done("client add billing --dir ledger/alice");
+    shell.done("client add viewer --dir ledger/alice");
+    adopt("'alice/billing', 'alice/viewer'", "ledger/alice");
+    shell.done("archive backup --dir ledger/alice");
+    adopt("'alice/billing'", "ledger/alice");
+    shell.assert_writes_in_secret("informed", 1, "ledger/alice", "not_a_reader");
+    dev.0.end("TERM");
+
+    shell.keep_identity("alice", "alice");
+    shell.done(&format!("restore {OFFLINE} --dir alice"));
+    let _member = shell.0.start("alice");
+    let unfinished = "repair_unfinished: rulebook*alice/viewer";
+    shell.0.says("client restore --dir alice", 1, unfinished);
+    shell.0.says("space repair --dir alice", 1, unfinished);
+    shell.assert_writes_in_secret("fresh", 2, "alice", "no_grant");
+    assert_error(
+        &err(&shell.write_from("informed", 3, "alice")),
+        "readers_changed",
+    );
+
+    adopt("'alice/billing'", "alice");
+    shell.done("space repair --dir alice");
+    shell.assert_writes_in_secret("fresh", 4, "alice", "not_a_reader");
+    shell.assert_writes_in_secret("informed", 5, "alice", "not_a_reader");
+}
+
 /// Fills and archives a ledger, and returns the id of an open agreement.
 fn do_business(shell: &Shell) -> String {
     let dev = Dev::start(&shell.0, "--names alice,bob");
@@ -76,8 +144,9 @@ fn do_business(shell: &Shell) -> String {
         "client add billing",
         "client add shop",
         "client add thief",
+        "client add viewer",
         "reading-key announce --key billing",
-        &format!("space create {DEALS} --readers alice/billing --writers alice"),
+        &format!("space create {DEALS} --readers alice/billing,alice/viewer --writers alice"),
         &format!("submit put {DEALS}17 120 --key billing"),
         "space create contracts/ --writers alice --rules rules.toml",
         "space create people/ --writers everybody --forgettable",
@@ -98,6 +167,11 @@ fn do_business(shell: &Shell) -> String {
     // The archive lacks these changes, but the company's own record has them.
     alice("client revoke thief");
     alice("client allow shop --writes notes/");
+    alice(&format!(
+        "space change {DEALS} --remove-readers alice/viewer --as alice"
+    ));
+    alice(&format!("space change {DEALS} --new-epoch --as alice"));
+    shell.assert_writes_in_secret("informed", 19, "ledger/alice", "not_a_reader");
     dev.0.end("TERM");
     agreement
 }
@@ -206,6 +280,12 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
 
     alice(&format!("submit put {DEALS}18 7 --key billing"));
     assert_eq!(alice(&format!("get {DEALS}18 --as alice")), "7");
+    shell.assert_writes_in_secret("fresh", 20, "alice", "not_a_reader");
+    shell.assert_writes_in_secret("informed", 21, "alice", "not_a_reader");
+    assert_eq!(
+        shell.json("space repair --dir alice")["repaired"],
+        json!([])
+    );
     shell.0.says(
         "submit put contracts/2 alone --as alice --dir alice",
         1,

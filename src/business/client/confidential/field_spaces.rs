@@ -322,7 +322,7 @@ impl Keyring {
 
     /// Leaves out the keys that a correct member no longer lists under their names.
     #[crate::compiled_once]
-    async fn still_named(&self, mut readers: Readers) -> Readers {
+    pub(super) async fn still_named(&self, mut readers: Readers) -> Readers {
         let keys: Vec<PublicKey> = readers.keys().copied().collect();
         if keys.is_empty() {
             return readers;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{fs, io};
@@ -111,17 +111,22 @@ impl Memory {
         };
 
         for directory in self.directories(keystore)? {
-            let path = directory.join(name);
-            match fs::read(&path) {
-                Ok(text) => {
-                    let damaged = |error| bad_file(&path, format!("the file is damaged: {error}"));
-                    return serde_json::from_slice(&text).map(Some).map_err(damaged);
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(bad_file(&path, error)),
+            if let Some(content) = read_file(&directory.join(name))? {
+                return Ok(Some(content));
             }
         }
         Ok(None)
+    }
+
+    /// Reads the predecessor's file, even if this ledger has its own.
+    pub(super) fn read_inherited<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, ClientError> {
+        let (Some(keystore), Some(chain)) = (&self.keystore, &self.predecessor) else {
+            return Ok(None);
+        };
+        read_file(&keystore.directory(DIRECTORY, chain)?.join(name))
     }
 
     pub(super) fn write(&self, name: &str, content: &impl Serialize) -> Result<(), ClientError> {
@@ -174,5 +179,16 @@ impl Memory {
             }
         }
         Ok(())
+    }
+}
+
+fn read_file<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ClientError> {
+    match fs::read(path) {
+        Ok(text) => {
+            let damaged = |error| bad_file(path, format!("the file is damaged: {error}"));
+            serde_json::from_slice(&text).map(Some).map_err(damaged)
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(bad_file(path, error)),
     }
 }

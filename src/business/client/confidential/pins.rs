@@ -16,17 +16,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_confidential::ReadingKey;
 use consortium_crypto::{Digest, PublicKey, sha256};
-use consortium_records::{ConfidentialSpace, FieldSpace, Who};
+use consortium_records::{ConfidentialSpace, FieldSpace, Who, is_for_fields};
 use serde::{Deserialize, Serialize};
 
 use super::memory::Memory;
-use super::signatures::List;
+use super::signatures::{List, Readers};
 use super::{ConfidentialError, PRIVATE};
 use crate::ClientError;
 
 /// The number of names in a pin above which those of former readers are dropped.
 const NAMES_MAX: usize = 256;
 const RECREATED: &str = "it was removed and created again";
+const ROLLED_BACK: &str = "the ledger was restored from a state before the last change of its \
+                           readers. Trusting it could readmit a removed reader, so its owner must \
+                           run `consortium space repair` instead";
 const UNSIGNED: &str = "its owner has not signed these readers. Either they date from before \
                         format 4, and the owner can sign them by starting an epoch, or the members \
                         are lying";
@@ -349,6 +352,46 @@ impl Pins {
         pin.id.0 == space.id && (pin.epoch > space.epoch || has_later_list)
     }
 
+    /// Returns whether `list` is older than the one that the client last saw on the predecessor,
+    /// and the client has accepted no other since. A company's list of the keys that read private
+    /// fields does not count, because it is restored together with its clients.
+    pub(super) fn is_rolled_back(&self, list: &List) -> Result<bool, ClientError> {
+        let inherited = self.0.read_inherited::<Pin>(&pin_file(&list.prefix))?;
+        let Some(last) = inherited.and_then(|pin| pin.list) else {
+            return Ok(false);
+        };
+        let Some(pin) = self.read(&list.prefix)? else {
+            return Ok(false);
+        };
+
+        let is_inherited = pin
+            .list
+            .as_ref()
+            .is_some_and(|now| now.digest == last.digest);
+        let is_older = list.revision <= last.revision || list.epoch < pin.epoch;
+        let is_other_list = pin.id == list.id && !pin.is_of(list);
+        Ok(is_inherited && is_other_list && is_older && !is_for_fields(&list.prefix))
+    }
+
+    /// Copies the pin of a rolled back `list` to this ledger, where a further successor would look
+    /// for it. Returns the approved readers.
+    pub(super) fn inherit(&self, list: &List) -> Result<Readers, ClientError> {
+        let _exclusive = self.0.lock()?;
+        let Some(pin) = self.read(&list.prefix)? else {
+            return Ok(Readers::new());
+        };
+        self.write(&list.prefix, &pin)?;
+
+        // The pin has no name yet for a reader that the client has approved with a rulebook.
+        let mut readers = list.readers.clone();
+        readers.retain(|_, who| !pin.readers.contains_key(who));
+        readers.extend(pin.readers.iter().map(|(who, key)| (*key, who.clone())));
+
+        let approved = pin.approved();
+        readers.retain(|key, _| approved.contains(key));
+        Ok(readers)
+    }
+
     /// Returns the remembered spaces other than `space`, unless the user has trusted that one.
     pub(super) fn predecessors(
         &self,
@@ -407,7 +450,8 @@ impl Pins {
         // Another process may have seen a later list while this one waited for its result.
         let pin = self.read(&list.prefix).unwrap_or_default();
         let pinned = pin.filter(|pin| pin.id == list.id).and_then(|pin| pin.list);
-        if pinned.is_some_and(|pinned| pinned.revision > list.revision) {
+        let is_overtaken = pinned.is_some_and(|pinned| pinned.revision > list.revision);
+        if is_overtaken || self.is_rolled_back(list).unwrap_or_default() {
             return Ok(());
         }
 
@@ -478,6 +522,10 @@ impl Pins {
             return Ok(Some(pin));
         }
 
+        if self.is_rolled_back(list)? {
+            return Err(changed(list, ROLLED_BACK.to_owned()));
+        }
+
         let mut readers = list.readers.iter();
         if let Some((_, who)) = readers.find(|(key, _)| pin.replaced.contains_key(key))
             && list.id == pin.id
@@ -494,15 +542,19 @@ impl Pins {
     }
 
     fn read(&self, prefix: &[u8]) -> Result<Option<Pin>, ClientError> {
-        self.0.read(&format!("{}.json", sha256(&[prefix])))
+        self.0.read(&pin_file(prefix))
     }
 
     fn write(&self, prefix: &[u8], pin: &Pin) -> Result<(), ClientError> {
         if FieldSpace::of(prefix).is_some() {
             return Ok(());
         }
-        self.0.write(&format!("{}.json", sha256(&[prefix])), pin)
+        self.0.write(&pin_file(prefix), pin)
     }
+}
+
+fn pin_file(prefix: &[u8]) -> String {
+    format!("{}.json", sha256(&[prefix]))
 }
 
 fn name_file(who: &Who) -> String {
@@ -678,6 +730,36 @@ mod tests {
             .advance(&revision(8), Some(key(1)), &key(7), true)
             .unwrap();
         assert_eq!(pins.check_approved(&asked, |_| false), Ok(()));
+    }
+
+    #[test]
+    fn only_a_successor_is_rolled_back_and_only_until_it_has_passed_the_pin() {
+        let home = tempfile::tempdir().unwrap();
+        let keystore = crate::Keystore::at(home.path().join("home"));
+        let ledger = |number: u8| {
+            let predecessor = number.checked_sub(1).map(|old| Digest([old; 32]));
+            let chain = Digest([number; 32]);
+            Pins(Memory::new(Some(keystore.clone()), chain, predecessor))
+        };
+        let archived = list(0, 1, &[ALICE, BOB]);
+        let last = list(2, 2, &[ALICE, CAROL]);
+        ledger(0).trust(&archived, true, Some(key(1))).unwrap();
+        ledger(0).update(&last, true, key(1)).unwrap();
+        assert_eq!(ledger(0).is_rolled_back(&archived), Ok(false));
+        assert_eq!(ledger(1).is_rolled_back(&last), Ok(false));
+
+        // The ledger is restored again before the repair has finished.
+        assert_eq!(ledger(1).inherit(&archived), Ok(last.readers));
+        let pins = ledger(2);
+        for step in [archived.clone(), list(1, 2, &[ALICE]), list(2, 3, &[ALICE])] {
+            pins.update(&step, true, key(1)).unwrap();
+            assert_eq!(pins.is_rolled_back(&step), Ok(true), "{step:?}");
+        }
+
+        let passed = list(3, 4, &[ALICE]);
+        pins.update(&passed, true, key(1)).unwrap();
+        assert_eq!(pins.has(&passed, &key(1)), Ok(true));
+        assert_eq!(pins.is_rolled_back(&archived), Ok(false));
     }
 
     #[test]

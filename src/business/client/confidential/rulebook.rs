@@ -46,7 +46,7 @@ impl Keyring {
         let change = removed.fold(Change::default(), Change::remove);
         let added: Vec<Who> = readers.difference(&before).cloned().collect();
 
-        let seen = self.checked(&declared.prefix).await?;
+        let seen = self.checked_or_rolled_back(&declared.prefix).await?;
         let added = self.resolve(added, &Default::default()).await?;
         let mut step = self.first_step(&seen, &change, &added).await?;
 

@@ -9,9 +9,9 @@
 //!   [`Keyring::field_space`] gave. A
 //!   retry uses the epoch of its earlier attempt without that check, but it sends only the same
 //!   envelopes as that attempt. Enforced by `sealer`, `seal_all`, `change_readers` and
-//!   `replace_readers`.
+//!   `replace_readers`. The exception is a space that a restore has rolled back: see `restored`.
 //! - A grant is made only for a key that [`Keyring::reading_keys`] gave. Enforced by
-//!   `create_space`, `first_step`, `grant_all` and `replacement`.
+//!   `create_space`, `first_step`, `grant_all`, `replacement` and `repeat_lost_changes`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

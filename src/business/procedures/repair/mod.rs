@@ -1,7 +1,8 @@
 //! Makes an owner's blocked confidential spaces accept writes again.
 //!
 //! A reader whose name is gone is removed. If its name has a new key, that key takes its place. A
-//! space that cannot be repaired is reported in the outcome, and does not hold up the others.
+//! space that cannot be repaired is reported in the outcome, and does not hold up the others. A
+//! space that a restore has rolled back first loses the readers that its owner had removed.
 //!
 //! Invariants:
 //! - A vote or a stolen identity key can give a name to any key, so a new key becomes a reader only
@@ -48,6 +49,9 @@ pub enum Scope {
     Accepted(NewKey),
     /// The spaces of a key that this member has just replaced. Revoked readers are removed too.
     Replaced { old: PublicKey, new: NewKey },
+    /// The spaces that a restore has rolled back. Readers without a name are awaited, because their
+    /// companies may not have restored them yet.
+    Restored,
 }
 
 impl Scope {
@@ -58,7 +62,7 @@ impl Scope {
             readers.any(|(key, reader)| *key == new.key || reader.who == new.who)
         };
         match self {
-            Self::All { .. } => true,
+            Self::All { .. } | Self::Restored => true,
             Self::Accepted(new) => is_read_by(new),
             Self::Replaced { old, new } => is_read_by(new) || owned.readers.contains_key(old),
         }
@@ -73,6 +77,7 @@ impl Scope {
             (Self::All { .. } | Self::Replaced { .. }, None) => true,
             // The new key may still be listed under the temporary name of its handover.
             (Self::Accepted(new), None) => new.key == lost.old,
+            (Self::Restored, _) => false,
         }
     }
 }
@@ -91,6 +96,8 @@ pub struct State {
 struct Facts {
     scope: Scope,
     spaces: Vec<Owned>,
+    /// The spaces whose last changes of readers a restore has lost. They are not among `spaces`.
+    rolled_back: Vec<Owned>,
     names: Signers,
     /// The signer's key, and the client keys on this machine.
     keys: Vec<PublicKey>,
@@ -102,6 +109,8 @@ struct Facts {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
+    /// Repeat the removals that a restore has lost, and start an epoch.
+    Repeat { prefix: Bytes, manager: PublicKey },
     /// Make the grants that an interrupted repair still owes.
     Settle { prefix: Bytes, manager: PublicKey },
     /// Remove the lost readers, and add their successors.
@@ -119,6 +128,12 @@ pub enum Event {
         owner: Who,
         readers: Vec<String>,
         lost: Vec<Lost>,
+    },
+    /// A rolled back space is without `removed` again. The `missing` readers were not added again.
+    Repeated {
+        prefix: Bytes,
+        removed: Vec<Who>,
+        missing: Vec<Who>,
     },
 }
 
@@ -155,6 +170,14 @@ pub enum Cause {
     /// of the past it was to get, so the owner must decide that.
     Ungranted {
         who: Who,
+    },
+    /// A rolled back space cannot start an epoch while this reader has no name.
+    AwaitsName {
+        who: Who,
+    },
+    /// The restored rulebook names readers that had been removed.
+    NeedsRulebook {
+        removed: Vec<Who>,
     },
     Failed(Error),
 }
@@ -205,9 +228,28 @@ impl Remainder {
     }
 }
 
+impl Repairs {
+    fn record(&mut self, owned: &Owned, result: Result<(), Cause>) {
+        match result {
+            Ok(()) => self.repaired.push(owned.prefix.clone()),
+            Err(cause) => self.remains.push(Remainder::of(owned, cause)),
+        }
+    }
+}
+
 fn next_step(state: &State) -> Next {
     let facts = &*state.facts;
     let mut repairs = Repairs::default();
+
+    for owned in &facts.rolled_back {
+        let prefix = owned.prefix.clone();
+        let result = match (facts.manager(owned), state.swapped.get(&prefix)) {
+            (Some(manager), None) => return Next::Step(Step::Repeat { prefix, manager }),
+            (Some(_), Some(repeated)) => repeated.clone(),
+            (None, _) => Err(Cause::NoManager),
+        };
+        repairs.record(owned, result);
+    }
 
     for owned in &facts.spaces {
         let prefix = owned.prefix.clone();
@@ -243,10 +285,7 @@ fn next_step(state: &State) -> Next {
             (Ok(_), Some(swapped)) => swapped.clone(),
             (Err(cause), _) => Err(cause),
         };
-        match result {
-            Ok(()) => repairs.repaired.push(prefix),
-            Err(cause) => repairs.remains.push(Remainder::of(owned, cause)),
-        }
+        repairs.record(owned, result);
     }
 
     // A key that the user has not confirmed must not get the past.
@@ -329,8 +368,16 @@ impl<'a> Repair<'a> {
         let mut spaces = survey::spaces(ledger, Some(&[&own.member])).await?;
         spaces.retain(|owned| owned.belongs_to(own) && scope.covers(owned));
 
+        let mut rolled_back = Vec::new();
+        if matches!(scope, Scope::All { .. } | Scope::Restored) {
+            rolled_back = take_rolled_back(ledger, home, signer, &mut spaces).await?;
+        }
+        if matches!(scope, Scope::Restored) {
+            spaces.clear();
+        }
+
         let mut secrets = vec![signer.clone()];
-        if !spaces.is_empty() {
+        if !spaces.is_empty() || !rolled_back.is_empty() {
             let local = home.keys(|error| report(Event::UnreadableKey(error)));
             let current = local.into_iter().filter(|key| !key.is_revoked());
             secrets.extend(current.map(|key| key.secret));
@@ -349,6 +396,7 @@ impl<'a> Repair<'a> {
             keys: secrets.iter().map(SecretKey::public).collect(),
             noted: noted.map(|owned| owned.prefix.clone()).collect(),
             spaces,
+            rolled_back,
         };
 
         let state = State {
@@ -367,7 +415,8 @@ impl<'a> Repair<'a> {
     }
 
     fn space(&self, prefix: &Bytes) -> &Owned {
-        let mut spaces = self.state.facts.spaces.iter();
+        let facts = &self.state.facts;
+        let mut spaces = facts.spaces.iter().chain(&facts.rolled_back);
         let found = spaces.find(|owned| owned.prefix == prefix);
         found.expect("a step names a space of the survey")
     }
@@ -376,6 +425,37 @@ impl<'a> Repair<'a> {
         let secret = self.secrets.iter().find(|key| key.public() == *manager);
         let secret = secret.expect("a step names a key on this machine");
         home::keyring(self.home, self.ledger, secret).await
+    }
+
+    async fn repeat(&self, prefix: &Bytes, manager: &PublicKey) -> Result<Event, Cause> {
+        let keyring = self.keyring(manager).await;
+        let keyring = keyring.map_err(|error| Cause::Failed(error.into()))?;
+
+        let removes_unnamed = !matches!(self.state.facts.scope, Scope::Restored);
+        let repeated = match keyring.repeat_lost_changes(prefix, removes_unnamed).await {
+            Ok(repeated) => repeated,
+            Err(ConfidentialError::RevokedReader { who, .. }) => {
+                return Err(Cause::AwaitsName { who });
+            }
+            Err(error) => return Err(Cause::Failed(error.into())),
+        };
+
+        if let Some(last) = repeated.last {
+            judge(&keyring, &last).await.map_err(Cause::Failed)?;
+            if let Some(waiting) = waiting_text(last) {
+                return Err(Cause::JointOwners { waiting });
+            }
+        }
+
+        let removed = repeated.removed;
+        if repeated.needs_rulebook {
+            return Err(Cause::NeedsRulebook { removed });
+        }
+        Ok(Event::Repeated {
+            prefix: prefix.clone(),
+            removed,
+            missing: repeated.missing,
+        })
     }
 
     /// Returns whether every reader now has grants.
@@ -412,9 +492,7 @@ impl<'a> Repair<'a> {
         let submitted = keyring.replace_readers(&owned.prefix, &successors).await?;
         judge(&keyring, &submitted).await?;
         self.notes.remove(owned);
-
-        let text = submitted.result.map(|result| result.value);
-        Ok(text.filter(|text| !text.is_empty()))
+        Ok(waiting_text(submitted))
     }
 
     fn repaired(&self, owned: &Owned) -> Event {
@@ -430,6 +508,36 @@ impl<'a> Repair<'a> {
             lost: owned.lost(names),
         }
     }
+}
+
+/// Takes the spaces that a restore has rolled back out of `spaces`.
+async fn take_rolled_back(
+    ledger: &Ledger,
+    home: &Home,
+    signer: &SecretKey,
+    spaces: &mut Vec<Owned>,
+) -> Result<Vec<Owned>, Error> {
+    let mut rolled_back = Vec::new();
+    let genesis = ledger.need_genesis();
+    if !genesis.is_ok_and(|genesis| genesis.successor_of.is_some()) {
+        return Ok(rolled_back);
+    }
+
+    let keyring = home::keyring(home, ledger, signer).await?;
+    for owned in std::mem::take(spaces) {
+        if keyring.is_rolled_back(&owned.prefix).await? {
+            rolled_back.push(owned);
+        } else {
+            spaces.push(owned);
+        }
+    }
+    Ok(rolled_back)
+}
+
+/// Returns what the ledger says about the joint owners for which an accepted change waits.
+fn waiting_text(submitted: Submitted) -> Option<String> {
+    let text = submitted.result.map(|result| result.value);
+    text.filter(|text| !text.is_empty())
 }
 
 /// Fails if the ledger has rejected a change of readers.
@@ -456,6 +564,10 @@ impl Procedure for Repair<'_> {
 
     async fn execute(&mut self, step: &Step, report: Reporter<'_, Event>) -> Result<(), Error> {
         match step {
+            Step::Repeat { prefix, manager } => {
+                let repeated = self.repeat(prefix, manager).await.map(report);
+                self.state.swapped.insert(prefix.clone(), repeated);
+            }
             Step::Settle { prefix, manager } => {
                 let settled = self.settle(self.space(prefix), manager).await;
                 self.state.settled.insert(prefix.clone(), settled);

@@ -13,6 +13,7 @@ fn state(scope: Scope, now: Named<'_>) -> State {
     let facts = Facts {
         scope,
         spaces: vec![owned("alice", &[ALICE, SHOP, TILL])],
+        rolled_back: Vec::new(),
         names: names(now),
         keys: vec![key(1).public(), key(9).public()],
         noted: BTreeSet::new(),

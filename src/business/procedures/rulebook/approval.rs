@@ -173,14 +173,19 @@ impl<'a> Approval<'a> {
                 .await?;
 
             let prefix = transition.declared.prefix.clone();
-            answer.secrets.insert(prefix, readers.secrets.clone());
-            prepared.push((keyring, readers));
+            answer
+                .secrets
+                .insert(prefix.clone(), readers.secrets.clone());
+            prepared.push((keyring, prefix, readers));
         }
 
         let operation = Operation::AnswerRulebook(Box::new(answer));
         submit(self.ledger, &self.identity, &operation).await?;
-        for (keyring, readers) in &prepared {
+        for (keyring, prefix, readers) in &prepared {
             keyring.expect_readers(readers)?;
+            // If this was the last approval, the keyring pins the new readers, so that it can
+            // repeat a removal after a restore. The approval stands even if this fails.
+            Box::pin(keyring.sealer(prefix)).await.ok();
         }
         Ok(())
     }

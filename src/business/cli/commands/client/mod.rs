@@ -9,6 +9,7 @@ use consortium_blocks::Genesis;
 use consortium_business_procedures::agreements::withdraw_orphans;
 use consortium_business_procedures::handover::{self, HandedOver, Spaces};
 use consortium_business_procedures::name_request::{AnnounceError, ClientNameRequest};
+use consortium_business_procedures::repair::Scope;
 use consortium_business_procedures::restore::share_private_fields;
 use consortium_business_procedures::survey;
 use consortium_cli::shared::keys::{Aftermath, Keys, NameRequestLine};
@@ -114,8 +115,15 @@ impl Keys for Business {
         member: &Member,
         restored: &Outcome,
     ) -> Result<(), Failure> {
-        let shared = share_private_fields(restored, targets, home, &member.identity, &member.name);
-        shared.await.explained()
+        let identity = &member.identity;
+        let repairs = repair::repair_spaces(targets, home, identity, Scope::Restored);
+        let repaired = Box::pin(repairs).await;
+        let repaired = repaired.and_then(|repairs| repair::conclude(&repairs.remains));
+
+        // A space that waits for a partner must not hold up the private fields.
+        let shared = share_private_fields(restored, targets, home, identity, &member.name);
+        shared.await.explained()?;
+        repaired
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use consortium_business_procedures::handover;
-use consortium_business_procedures::repair::{Cause, Error, Event, Remainder, Repair, Scope};
+use consortium_business_procedures::repair::{self, Cause, Error, Event, Remainder, Repair, Scope};
 use consortium_business_procedures::survey::Lost;
 use consortium_cli::shell::failure::{ErrorName, Exit, Failure};
 use consortium_cli::shell::next_step::{next, on_ledger};
@@ -12,7 +12,7 @@ use consortium_cli::shell::output::{Output, say};
 use consortium_cli::shell::target::Targets;
 use consortium_cli::shell::terminal;
 use consortium_client::confidential::ConfidentialError;
-use consortium_crypto::{Digest, PublicKey};
+use consortium_crypto::{Digest, PublicKey, SecretKey};
 use consortium_datadir::shell_quoting;
 use consortium_procedures::home::Home;
 use consortium_records::is_for_fields;
@@ -40,26 +40,16 @@ pub(crate) async fn run(
     let signer = signing.or_member(common, None)?;
     let home = Home::from_environment(None);
     let trusted = trusted.to_vec();
-
-    let report = &mut |event: Event| {
-        note(&event);
-        note_new_keys(&event);
-    };
-    let repair = Repair::new(targets, &home, &signer, Scope::All { trusted }, report)
-        .await
-        .explained()?;
-    let repairs = consortium_procedures::run(repair, report)
-        .await
-        .explained()?;
+    let outcome = repair_spaces(targets, &home, &signer, Scope::All { trusted }).await?;
 
     let repairs = Repairs {
         repaired: Vec::from_iter(
-            repairs
+            outcome
                 .repaired
                 .iter()
                 .map(|prefix| terminal::bytes(prefix)),
         ),
-        remains: repairs.remains.iter().map(describe).collect(),
+        remains: outcome.remains.iter().map(describe).collect(),
     };
     Output::new(common).document(&repairs, |repairs| {
         format!(
@@ -68,11 +58,33 @@ pub(crate) async fn run(
             repairs.remains.len()
         )
     })?;
-    for step in &repairs.remains {
-        say(format!("next: {step}"));
+    conclude(&outcome.remains)
+}
+
+/// Repairs the spaces of `signer` that are in `scope`, and prints a note for each.
+pub(crate) async fn repair_spaces(
+    targets: &Targets,
+    home: &Home,
+    signer: &SecretKey,
+    scope: Scope,
+) -> Result<repair::Repairs, Failure> {
+    let report = &mut |event: Event| {
+        note(&event);
+        note_new_keys(&event);
+    };
+    let repair = Repair::new(targets, home, signer, scope, report)
+        .await
+        .explained()?;
+    consortium_procedures::run(repair, report).await.explained()
+}
+
+/// Says what remains to be done, and fails if anything does.
+pub(crate) fn conclude(remains: &[Remainder]) -> Result<(), Failure> {
+    for remainder in remains {
+        say(format!("next: {}", describe(remainder)));
     }
 
-    if repairs.remains.is_empty() {
+    if remains.is_empty() {
         return Ok(());
     }
     Err(unfinished())
@@ -97,6 +109,27 @@ pub(crate) fn note(event: &Event) {
             advice::word(prefix),
             terminal::line(&readers.join(", "))
         )),
+        Event::Repeated {
+            prefix,
+            removed,
+            missing,
+        } => {
+            let prefix = advice::word(prefix);
+            say(format!(
+                "note: started a new epoch in {prefix}, because the restore lost a change of its \
+                 readers"
+            ));
+            for who in removed.iter().map(advice::name) {
+                say(format!(
+                    "note: removed {who} from {prefix}. If the rulebook names it, change that too"
+                ));
+            }
+            for who in missing.iter().map(advice::name) {
+                say(format!(
+                    "note: {who} could read {prefix} before the restore. Add it again if it should"
+                ));
+            }
+        }
     }
 }
 
@@ -150,6 +183,25 @@ pub(crate) fn describe(remainder: &Remainder) -> String {
             format!("it is owned jointly, and is {waiting}"),
             "ask the other owners to run the same command",
         ),
+        Cause::AwaitsName { who } => Failure::refused(
+            ErrorName::RepairUnfinished,
+            format!(
+                "the restore lost a change of its readers, which cannot be repeated while {who} \
+                 has no name"
+            ),
+            "let nobody write to it, and repeat this command once that reader's company has run \
+             `consortium client restore`. To remove the reader instead, run `consortium space \
+             repair`",
+        ),
+        Cause::NeedsRulebook { removed } => Failure::refused(
+            ErrorName::RepairUnfinished,
+            format!(
+                "the restored rulebook undoes the removal of {}",
+                joined(removed, " and ")
+            ),
+            "new values are already safe, but the writers that saw the removal are blocked. Adopt \
+             a rulebook that repeats it, and run `consortium space repair`",
+        ),
         // This machine has accepted the new key, and has not seen the latest list with the old one.
         Cause::Failed(Error::Confidential(error @ ConfidentialError::RevokedReader { .. })) => {
             let next = format!("check its readers with `consortium space trust {prefix}`");
@@ -184,6 +236,8 @@ fn describe_for_fields(fields: &str, cause: &Cause) -> String {
         Cause::Unrepairable(_)
         | Cause::Ungranted { .. }
         | Cause::NoManager
+        | Cause::AwaitsName { .. }
+        | Cause::NeedsRulebook { .. }
         | Cause::JointOwners { .. } => {
             "each company adds its own keys with `consortium client readers --add NAME`".to_owned()
         }
