@@ -366,8 +366,8 @@ fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
     }
     if error.kind() == io::ErrorKind::PermissionDenied {
         return format!(
-            "set {setting} in member.toml to a port above 1023, or add \
-             AmbientCapabilities=CAP_NET_BIND_SERVICE to the systemd unit"
+            "set {setting} in member.toml to a port above 1023, or add CAP_NET_BIND_SERVICE to \
+             both AmbientCapabilities and CapabilityBoundingSet in the systemd unit"
         )
         .into();
     }
