@@ -120,6 +120,8 @@ fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
     let unfinished = "repair_unfinished: rulebook*alice/viewer";
     shell.0.says("client restore --dir alice", 1, unfinished);
     shell.0.says("space repair --dir alice", 1, unfinished);
+    let pending = shell.done("member pending --dir alice");
+    assert!(!pending.contains("alice/viewer"), "{pending}");
     shell.assert_writes_in_secret("fresh", 2, "alice", "no_grant");
     assert_error(
         &err(&shell.write_from("informed", 3, "alice")),

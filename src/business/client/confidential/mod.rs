@@ -49,7 +49,7 @@ pub use self::restored::Repeated;
 pub use self::rulebook::PreparedReaders;
 pub use self::sealing::Sealer;
 pub(crate) use self::sealing::{Earlier, NEVER, Sealing};
-pub use self::signatures::{fingerprint, first_announcement};
+pub use self::signatures::{fingerprint, first_announcement, is_signed};
 pub use crate::private_prefix::{is_possible, is_private};
 
 /// Shortens `prefix` to `_private/MEMBER/` or `_private/` if the rest of it may be a hidden name.

@@ -108,6 +108,11 @@ pub fn fingerprint(space: &ConfidentialSpace) -> Digest {
     List::of(space).digest()
 }
 
+/// Returns whether `stored` has a reader's signature of the current readers and epoch of `space`.
+pub fn is_signed(space: &ConfidentialSpace, stored: &[StoredSignature]) -> bool {
+    List::of(space).signer(stored).is_some()
+}
+
 /// Returns the first reading key of `holder` with its signature, without contacting a member.
 pub fn first_announcement(holder: &SecretKey) -> (ReadingKey, Signature) {
     let key = ReadingSecret::derive(holder.seed(), 0).public();

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_api::Signers;
-use consortium_client::confidential::is_private;
+use consortium_client::confidential::{is_private, is_signed};
+use consortium_crypto::Digest;
 use consortium_records::unstable::{Admission, DECLARATIONS};
 use consortium_records::{
     Declarations, Entry, LIMIT_MAX, MissingApprovals, OpenRulebook, Query, RULEBOOK,
@@ -327,7 +328,14 @@ impl<'a> Records<'a> {
             let waiting = readers.filter(|reader| reader.first_epoch == 0);
             let waiting = waiting.map(|reader| reader.who.clone());
             let waiting = Vec::from_iter(waiting.filter(|who| declared.contains(who)));
-            if !waiting.is_empty() {
+            if waiting.is_empty() {
+                continue;
+            }
+
+            // An owner signs the list to which a rulebook adds a reader. After a restore, it leaves
+            // a removed reader without a grant on purpose, and does not sign that list.
+            let query = Query::Signatures(vec![Digest(stored.id)]);
+            if is_signed(&stored, &self.scan.answer(query).await?.signatures) {
                 found.push((space.prefix.clone(), waiting));
             }
         }
