@@ -141,6 +141,7 @@ fn do_business(shell: &Shell) -> String {
         .0
         .write("rules.toml", r#""bob agrees" = 'signed("bob")'"#);
     let alice = |line: &str| shell.done(&format!("{line} --dir ledger/alice"));
+    let readers = "alice/billing,alice/shop,alice/viewer";
     for line in [
         "list", // The member signs a transaction to get its first block.
         "client add billing",
@@ -148,7 +149,7 @@ fn do_business(shell: &Shell) -> String {
         "client add thief",
         "client add viewer",
         "reading-key announce --key billing",
-        &format!("space create {DEALS} --readers alice/billing,alice/viewer --writers alice"),
+        &format!("space create {DEALS} --readers {readers} --writers alice"),
         &format!("submit put {DEALS}17 120 --key billing"),
         "space create contracts/ --writers alice --rules rules.toml",
         "space create people/ --writers everybody --forgettable",

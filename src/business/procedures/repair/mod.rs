@@ -175,6 +175,11 @@ pub enum Cause {
     AwaitsName {
         who: Who,
     },
+    /// Like `JointOwners`, for a lost removal that the other owners may not remember.
+    AwaitsOwners {
+        waiting: String,
+        removed: Vec<Who>,
+    },
     /// The restored rulebook names readers that had been removed.
     NeedsRulebook {
         removed: Vec<Who>,
@@ -440,14 +445,14 @@ impl<'a> Repair<'a> {
             Err(error) => return Err(Cause::Failed(error.into())),
         };
 
+        let removed = repeated.removed;
         if let Some(last) = repeated.last {
             judge(&keyring, &last).await.map_err(Cause::Failed)?;
             if let Some(waiting) = waiting_text(last) {
-                return Err(Cause::JointOwners { waiting });
+                return Err(Cause::AwaitsOwners { waiting, removed });
             }
         }
 
-        let removed = repeated.removed;
         if repeated.needs_rulebook {
             return Err(Cause::NeedsRulebook { removed });
         }

@@ -123,6 +123,12 @@ impl Keys for Business {
         // A space that waits for a partner must not hold up the private fields.
         let shared = share_private_fields(restored, targets, home, identity, &member.name);
         shared.await.explained()?;
+
+        // The command fails anyway if a client lacks its name, and says how to get that back. A
+        // space may be waiting for just that client.
+        if !restored.waiting.is_empty() {
+            return Ok(());
+        }
         repaired
     }
 }

@@ -193,14 +193,24 @@ pub(crate) fn describe(remainder: &Remainder) -> String {
              `consortium client restore`. To remove the reader instead, run `consortium space \
              repair`",
         ),
+        Cause::AwaitsOwners { waiting, removed } => Failure::refused(
+            ErrorName::RepairUnfinished,
+            format!("the restore lost a removal of readers, whose repetition is {waiting}"),
+            format!(
+                "let nobody write to it, and ask the other owners to run `consortium space \
+                 repair`. If that finds nothing, they must run `consortium space change {prefix} \
+                 --remove-readers {}`, or approve a rulebook that does so",
+                joined(removed.iter().map(advice::name), ",")
+            ),
+        ),
         Cause::NeedsRulebook { removed } => Failure::refused(
             ErrorName::RepairUnfinished,
             format!(
                 "the restored rulebook undoes the removal of {}",
                 joined(removed, " and ")
             ),
-            "new values are already safe, but the writers that saw the removal are blocked. Adopt \
-             a rulebook that repeats it, and run `consortium space repair`",
+            "new values are already safe, but the writers that know the space are blocked. Adopt \
+             a rulebook that repeats the removal, and run `consortium space repair`",
         ),
         // This machine has accepted the new key, and has not seen the latest list with the old one.
         Cause::Failed(Error::Confidential(error @ ConfidentialError::RevokedReader { .. })) => {
@@ -237,6 +247,7 @@ fn describe_for_fields(fields: &str, cause: &Cause) -> String {
         | Cause::Ungranted { .. }
         | Cause::NoManager
         | Cause::AwaitsName { .. }
+        | Cause::AwaitsOwners { .. }
         | Cause::NeedsRulebook { .. }
         | Cause::JointOwners { .. } => {
             "each company adds its own keys with `consortium client readers --add NAME`".to_owned()
