@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - A part is sealed only for exactly the declared keys, in an epoch that the writer's own company
-//!   has granted. Enforced by `field_space`.
+//!   has granted, and that began on this ledger. Enforced by `field_space`.
 //! - A company's clients count only if its identity key has signed for them, and that key is the
 //!   one that the keyring remembers. Enforced by `declared_keys`.
 
@@ -281,7 +281,10 @@ impl Keyring {
         let grant = self.0.opener.grant(seen, seen.space.epoch).await?;
         let granter = grant.and_then(|grant| readers.get(&grant.granter));
         let is_own_epoch = granter.is_some_and(|by| by.who.member() == Some(&space.writer));
-        if !found.is_signed || !is_own_epoch {
+        if !found.is_signed
+            || !is_own_epoch
+            || self.needs_mark(&seen.space) && !self.has_mark(seen).await?
+        {
             change = change.new_epoch();
         }
 

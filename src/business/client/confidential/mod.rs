@@ -15,6 +15,7 @@ mod error;
 mod field_spaces;
 mod forms;
 mod keyring;
+mod marks;
 mod memory;
 mod opener;
 mod opening;

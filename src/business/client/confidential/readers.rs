@@ -275,7 +275,12 @@ impl Keyring {
             let next = keys.epoch_after(space.epoch, rng);
             let next = next.map_err(<ConfidentialError>::invalid)?;
             step.check = Some(next.epoch().check);
-            step.grants = grants(&next, &self.reading_keys(&list, &staying).await?, rng);
+            let granted = self.reading_keys(&list, &staying).await?;
+            step.grants = if self.needs_mark(space) {
+                self.marked_grants(&next, &granted)
+            } else {
+                grants(&next, &granted, rng)
+            };
         }
         Ok(step)
     }
@@ -299,6 +304,7 @@ impl Keyring {
         }
 
         let reading_keys = self.reading_keys(&list, &confirmed).await?;
+        let is_marked = self.needs_mark(space) && self.has_mark(seen).await?;
 
         let own = space.readers.get(&self.client().public());
         let oldest = own.map(|own| own.first_epoch.max(oldest));
@@ -313,6 +319,9 @@ impl Keyring {
             let mut step = ReaderChange::new(space.revision);
             for epoch in lowest..=next {
                 match self.0.opener.keys(seen, epoch).await {
+                    Ok(keys) if is_marked && epoch == space.epoch => {
+                        step.grants.extend(self.marked_grants(&keys, &reading_keys));
+                    }
                     Ok(keys) => step.grants.extend(grants(&keys, &reading_keys, rng)),
                     // The owner can pass on only the past that it can read itself.
                     Err(error) if error.is_about_content() && epoch < space.epoch => {}
@@ -353,7 +362,7 @@ impl Keyring {
             .map(|announced| announced.key))
     }
 
-    fn own_reading_key(&self, generation: u32) -> ReadingKey {
+    pub(super) fn own_reading_key(&self, generation: u32) -> ReadingKey {
         ReadingSecret::derive(self.client().shared.secret.seed(), generation).public()
     }
 
