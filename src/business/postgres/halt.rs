@@ -209,6 +209,9 @@ impl From<ConfidentialError> for Halt {
                 what,
                 "check --for against the names that `consortium client list` prints",
             ),
+            ConfidentialError::RolledBack { .. } => {
+                Self::stop(what, "ask the owner to run `consortium space repair`")
+            }
             ConfidentialError::Changed { .. } => Self::stop(
                 what,
                 "accept a reader's new key with `consortium client accept READER KEY`, and any \

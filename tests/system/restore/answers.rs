@@ -12,6 +12,7 @@ use crate::support::{Dev, Place, Running, code, err};
 use crate::wrong_clock::WrongClock;
 
 const CLAIMS: &str = "_private/alice/claims/";
+const PLANS: &str = "_private/alice/plans/";
 const FROM_ARCHIVE: &str = "restore --archive backup --genesis ledger/genesis.json";
 
 impl WrongClock {
@@ -284,8 +285,12 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     alice("space create bids/ --writers alice --rules rules.toml --as alice");
     shell.done("space close sales/2025/ --archive backup --as alice --dir ledger");
     alice("client readers --add clerk");
+    let create_plans = format!("space create {PLANS} --writers alice --as alice --readers");
+    alice(&format!("{create_plans} alice,alice/clerk"));
     alice("archive backup");
     alice("client readers --remove clerk");
+    alice(&format!("space remove {PLANS} --as alice"));
+    alice(&format!("{create_plans} alice"));
 
     let chain = shell.0.genesis_in("ledger").chain();
     let proposed = values_in(shell, &format!("backup/{chain}.v2/proposed"));
@@ -313,6 +318,15 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
     assert_eq!(shell.done("get people/3 --dir partial"), "Edsger");
     let readers = shell.json("client readers --dir partial")["readers"].take();
     assert_eq!(readers, json!(["alice"]));
+
+    // The space that was created again is back, but without the reader that it had lost.
+    shell.done(&format!(
+        "submit put {PLANS}1 merger --as alice --dir partial"
+    ));
+    let by_clerk = format!("get {PLANS}1 --key clerk --dir partial");
+    shell.0.says(&by_clerk, 1, "not_a_reader");
+    let repairs = shell.json("space repair --dir partial");
+    assert_eq!(repairs["repaired"], json!([]));
 
     let by_stranger = losses(shell, "stranger");
     let by_stranger = by_stranger.as_array().expect("a list");

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use crate::support::{Dev, Place, assert_error, code, err, with_changed};
 
 const DEALS: &str = "_private/alice/deals/";
+const BILLS: &str = "[spaces.bills]\nowner = 'alice'\nwriters = ['alice']\n\
+                     fields.total = { type = 'integer', readers = ['alice'] }";
 const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
 const PROPOSE: &str = "agreement propose --key billing --with bob --id 1 put contracts/1 chairs";
 
@@ -98,7 +100,7 @@ fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
     let shell = Shell(Place::new());
     let adopt = |readers: &str, dir: &str| {
         let space = "[spaces.deals]\nowner = 'alice'\nwriters = ['alice']";
-        let text = format!("edition = 2\n{space}\nreaders = [{readers}]\n");
+        let text = format!("edition = 2\n{space}\nreaders = [{readers}]\n{BILLS}\n");
         shell.0.write("rulebook.toml", &text);
         shell.done(&format!(
             "rulebook propose rulebook.toml --as alice --dir {dir}"
@@ -109,7 +111,10 @@ fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
     shell.done("client add billing --dir ledger/alice");
     shell.done("client add viewer --dir ledger/alice");
     adopt("'alice/billing', 'alice/viewer'", "ledger/alice");
+    shell.done(r#"submit put bills/1 {"total":1} --as alice --dir ledger/alice"#);
     shell.done("archive backup --dir ledger/alice");
+    shell.done("client readers --add viewer --dir ledger/alice");
+    shell.done("client readers --remove viewer --dir ledger/alice");
     adopt("'alice/billing'", "ledger/alice");
     shell.assert_writes_in_secret("informed", 1, "ledger/alice", "not_a_reader");
     dev.0.end("TERM");
@@ -123,15 +128,38 @@ fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
     let pending = shell.done("member pending --dir alice");
     assert!(!pending.contains("alice/viewer"), "{pending}");
     shell.assert_writes_in_secret("fresh", 2, "alice", "no_grant");
-    assert_error(
-        &err(&shell.write_from("informed", 3, "alice")),
-        "readers_changed",
-    );
+    let blocked = err(&shell.write_from("informed", 3, "alice"));
+    assert_error(&blocked, "readers_changed: space repair");
+    assert!(!blocked.contains("space trust"), "{blocked}");
 
     adopt("'alice/billing'", "alice");
     shell.done("space repair --dir alice");
     shell.assert_writes_in_secret("fresh", 4, "alice", "not_a_reader");
     shell.assert_writes_in_secret("informed", 5, "alice", "not_a_reader");
+    private_fields_leave_the_inherited_epoch_once(&shell);
+}
+
+/// The successor does not show that `alice/viewer` has the secret of the first epoch.
+fn private_fields_leave_the_inherited_epoch_once(shell: &Shell) {
+    let epoch = || {
+        let space = shell.json("space readers _private/alice/_fields/lasting/alice/ --dir alice");
+        space["epoch"].clone()
+    };
+    assert_eq!(epoch(), 1);
+
+    shell.done(r#"submit put bills/2 {"total":2} --as alice --dir alice"#);
+    assert_eq!(epoch(), 2);
+
+    // Neither another process nor a key that got its grant later starts a further one.
+    shell.done("client readers --add billing --dir alice");
+    shell.done(r#"submit put bills/3 {"total":3} --key billing --dir alice"#);
+    shell.done(r#"submit put bills/4 {"total":4} --as alice --dir alice"#);
+    assert_eq!(epoch(), 2);
+
+    for number in 1..=4 {
+        let bill = shell.done(&format!("get bills/{number} --key billing --dir alice"));
+        assert_eq!(bill, json!({ "total": number }).to_string());
+    }
 }
 
 /// Fills and archives a ledger, and returns the id of an open agreement.

@@ -202,7 +202,10 @@ impl From<ConfidentialError> for Error {
             E::UnknownName { .. } => ("unknown_name", None),
             E::NoReadingKey { .. } | E::UnsignedReadingKey { .. } => ("no_reading_key", None),
             E::RevokedReader { .. } => ("revoked_reader", None),
-            E::Changed { .. } | E::OtherKey { .. } | E::OtherLedger { .. } => ("changed", None),
+            E::Changed { .. }
+            | E::RolledBack { .. }
+            | E::OtherKey { .. }
+            | E::OtherLedger { .. } => ("changed", None),
             _ => ("other", None),
         };
         Self::new("confidential", code, &message).with(fields! { "key": key })

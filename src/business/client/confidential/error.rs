@@ -128,6 +128,15 @@ pub enum ConfidentialError<E = ClientError> {
         /// The difference.
         what: String,
     },
+    /// A restore has lost a change of the readers. See `Keyring::repeat_lost_changes`.
+    #[error(
+        "a restore has lost a change to the readers of the space {}, so its owner must repair it",
+        prefix.escape_ascii()
+    )]
+    RolledBack {
+        /// The space's prefix.
+        prefix: Bytes,
+    },
     /// The client's key is not among those that read private fields for its company.
     #[error("this key does not read private fields for {company}, so it cannot write them")]
     NotDeclared {
@@ -205,6 +214,7 @@ impl<E> ConfidentialError<E> {
             Self::Unavailable { key } => Same::Unavailable { key },
             Self::RevokedReader { prefix, who } => Same::RevokedReader { prefix, who },
             Self::Changed { prefix, what } => Same::Changed { prefix, what },
+            Self::RolledBack { prefix } => Same::RolledBack { prefix },
             Self::NotDeclared { company } => Same::NotDeclared { company },
             Self::NotAdmitted { company, prefix } => Same::NotAdmitted { company, prefix },
             Self::Absent { key } => Same::Absent { key },

@@ -27,9 +27,6 @@ use crate::ClientError;
 /// The number of names in a pin above which those of former readers are dropped.
 const NAMES_MAX: usize = 256;
 const RECREATED: &str = "it was removed and created again";
-const ROLLED_BACK: &str = "the ledger was restored from a state before the last change of its \
-                           readers. Trusting it could readmit a removed reader, so its owner must \
-                           run `consortium space repair` instead";
 const UNSIGNED: &str = "its owner has not signed these readers. Either they date from before \
                         format 4, and the owner can sign them by starting an epoch, or the members \
                         are lying";
@@ -352,25 +349,40 @@ impl Pins {
         pin.id.0 == space.id && (pin.epoch > space.epoch || has_later_list)
     }
 
-    /// Returns whether `list` is older than the one that the client last saw on the predecessor,
-    /// and the client has accepted no other since. A company's list of the keys that read private
-    /// fields does not count, because it is restored together with its clients.
-    pub(super) fn is_rolled_back(&self, list: &List) -> Result<bool, ClientError> {
-        let inherited = self.0.read_inherited::<Pin>(&pin_file(&list.prefix))?;
+    /// Returns the pin for `prefix` if the client has accepted no list since the last one that it
+    /// saw on the predecessor. A company's list of the keys that read private fields does not
+    /// count, because it is restored together with its clients.
+    fn inherited(&self, prefix: &[u8]) -> Result<Option<Pin>, ClientError> {
+        let inherited = self.0.read_inherited::<Pin>(&pin_file(prefix))?;
         let Some(last) = inherited.and_then(|pin| pin.list) else {
-            return Ok(false);
+            return Ok(None);
         };
-        let Some(pin) = self.read(&list.prefix)? else {
+
+        let is_last = |pin: &Pin| {
+            pin.list
+                .as_ref()
+                .is_some_and(|now| now.digest == last.digest)
+        };
+        let pin = self.read(prefix)?;
+        Ok(pin.filter(|pin| is_last(pin) && !is_for_fields(prefix)))
+    }
+
+    /// Returns whether `list` is older than the inherited pin of its space.
+    pub(super) fn is_rolled_back(&self, list: &List) -> Result<bool, ClientError> {
+        let Some(pin) = self.inherited(&list.prefix)? else {
             return Ok(false);
         };
 
-        let is_inherited = pin
-            .list
-            .as_ref()
-            .is_some_and(|now| now.digest == last.digest);
-        let is_older = list.revision <= last.revision || list.epoch < pin.epoch;
-        let is_other_list = pin.id == list.id && !pin.is_of(list);
-        Ok(is_inherited && is_other_list && is_older && !is_for_fields(&list.prefix))
+        let last = pin.list.as_ref();
+        let is_older =
+            last.is_some_and(|last| list.revision <= last.revision) || list.epoch < pin.epoch;
+        Ok(pin.id == list.id && !pin.is_of(list) && is_older)
+    }
+
+    /// Returns whether the inherited pin for the prefix of `list` is that of another space.
+    pub(super) fn inherits_other_space(&self, list: &List) -> Result<bool, ClientError> {
+        let pin = self.inherited(&list.prefix)?;
+        Ok(pin.is_some_and(|pin| pin.id != list.id))
     }
 
     /// Copies the pin of a rolled back `list` to this ledger, where a further successor would look
@@ -523,7 +535,8 @@ impl Pins {
         }
 
         if self.is_rolled_back(list)? {
-            return Err(changed(list, ROLLED_BACK.to_owned()));
+            let prefix = list.prefix.clone();
+            return Err(ConfidentialError::RolledBack { prefix });
         }
 
         let mut readers = list.readers.iter();

@@ -4,7 +4,8 @@
 //! than its owner remembers from the predecessor. Removed readers are then back, and even a reader
 //! that the list lacks may know the epoch's secret. The owner therefore removes every reader that
 //! its pin lacks, and starts epochs until the list is later than the pinned one. That is the first
-//! list which the writers with the same pin accept.
+//! list which the writers with the same pin accept. If the pin is that of a space that had replaced
+//! the restored one, one epoch is enough, because those writers must trust the space anyway.
 //!
 //! Invariants:
 //! - The pin stays as it is while the space is rolled back, so an interrupted call can be repeated,
@@ -15,7 +16,7 @@ use std::sync::Arc;
 
 use consortium_api::Submitted;
 use consortium_confidential::EpochKeys;
-use consortium_records::{Code, Operation, ReaderChange, Who};
+use consortium_records::{Code, ConfidentialSpace, Operation, ReaderChange, Who};
 
 use super::opener::Seen;
 use super::readers::{grants, is_applied, rng};
@@ -39,12 +40,19 @@ pub struct Repeated {
 
 impl Keyring {
     /// Returns whether the ledger was restored from a state before the last list of readers that
-    /// this client has seen for the space at `prefix`.
+    /// this client has seen at `prefix`, which may be that of a space that was created again.
     pub async fn is_rolled_back(&self, prefix: &[u8]) -> Result<bool, ConfidentialError> {
         let Some(seen) = self.0.opener.load(prefix, 1).await? else {
             return Ok(false);
         };
-        Ok(self.0.pins.is_rolled_back(&List::of(&seen.space))?)
+        self.has_lost_changes(&seen.space)
+    }
+
+    fn has_lost_changes(&self, space: &ConfidentialSpace) -> Result<bool, ConfidentialError> {
+        let pins = &self.0.pins;
+        let list = List::of(space);
+        let was_replaced = self.is_inherited(space) && pins.inherits_other_space(&list)?;
+        Ok(was_replaced || pins.is_rolled_back(&list)?)
     }
 
     /// Removes the readers of the space at `prefix` that a restore has brought back, and starts a
@@ -63,7 +71,7 @@ impl Keyring {
         let pins = &self.0.pins;
         let seen = self.current(prefix).await?;
         let mut list = List::of(&seen.space);
-        if !pins.is_rolled_back(&list)? {
+        if !self.has_lost_changes(&seen.space)? {
             return Ok(Repeated::default());
         }
 
@@ -89,7 +97,7 @@ impl Keyring {
         let keys = self.0.opener.any_keys(&seen).await?;
         let granted = self.reading_keys(&list, &staying).await?;
 
-        while pins.is_rolled_back(&list)? {
+        loop {
             let step = next_epoch(&list, &keys, &granted)?;
             let submitted = self
                 .change_list(list.clone(), step.clone(), &Readers::new())
@@ -106,10 +114,10 @@ impl Keyring {
 
             let has_stopped = !is_applied(&submitted);
             repeated.last = Some(submitted);
-            if has_stopped {
+            list = list.after(&step);
+            if has_stopped || !pins.is_rolled_back(&list)? {
                 break;
             }
-            list = list.after(&step);
         }
 
         self.expire();
@@ -144,9 +152,11 @@ impl Keyring {
         prefix: &[u8],
     ) -> Result<Arc<Seen>, ConfidentialError> {
         let checked = self.checked(prefix).await;
-        if matches!(checked, Err(ConfidentialError::Changed { .. })) {
+        if let Err(ConfidentialError::Changed { .. } | ConfidentialError::RolledBack { .. }) =
+            &checked
+        {
             let seen = self.current(prefix).await?;
-            if self.0.pins.is_rolled_back(&List::of(&seen.space))? {
+            if self.has_lost_changes(&seen.space)? {
                 return Ok(seen);
             }
         }

@@ -214,7 +214,9 @@ impl Accept<'_> {
             && let Err(error) = keyring.sealer(prefix).await
             && matches!(
                 error,
-                ConfidentialError::Changed { .. } | ConfidentialError::Client(_)
+                ConfidentialError::Changed { .. }
+                    | ConfidentialError::RolledBack { .. }
+                    | ConfidentialError::Client(_)
             )
         {
             return Err(error.into());

@@ -273,8 +273,9 @@ fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure
         let who = &reader.who;
         let prefix = advice::word(&space.prefix);
         say(format!(
-            "note: {who} cannot read anything yet. The owner must repeat `consortium space change \
-             {prefix} --add-readers WHO`, with --from-now if {who} must not read the past"
+            "note: {who} cannot read anything yet. Unless a restore has undone its removal, the \
+             owner must repeat `consortium space change {prefix} --add-readers WHO`, with \
+             --from-now if {who} must not read the past"
         ));
     }
 

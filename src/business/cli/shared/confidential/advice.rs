@@ -40,7 +40,9 @@ fn error_name<E>(error: &ConfidentialError<E>) -> ErrorName {
         ConfidentialError::Forgotten { .. } => ErrorName::Forgotten,
         ConfidentialError::Unavailable { .. } => ErrorName::ValueUnavailable,
         ConfidentialError::RevokedReader { .. } => ErrorName::ReaderRevoked,
-        ConfidentialError::Changed { .. } => ErrorName::ReadersChanged,
+        ConfidentialError::Changed { .. } | ConfidentialError::RolledBack { .. } => {
+            ErrorName::ReadersChanged
+        }
         ConfidentialError::NotDeclared { .. } => ErrorName::ReaderNotDeclared,
         ConfidentialError::NotAdmitted { .. } => ErrorName::CompanyNotAdmitted,
         ConfidentialError::Absent { .. } => ErrorName::Absent,
@@ -216,6 +218,11 @@ where
             on_ledger("client accept READER KEY"),
             ". Otherwise ask the owner, outside the ledger, whether that is intended. If so, run ",
             on_ledger(format!("space trust {}", word(&prefix))),
+        ],
+        ConfidentialError::RolledBack { .. } => next![
+            "ask the owner to run ",
+            for_partner("space repair"),
+            ". Do not trust the space instead, because that could readmit a removed reader",
         ],
         ConfidentialError::Absent { .. } => {
             next!["list the retained versions with ", on_ledger("history KEY")]

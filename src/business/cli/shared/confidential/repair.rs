@@ -166,7 +166,8 @@ pub(crate) fn describe(remainder: &Remainder) -> String {
         Cause::Ungranted { who } => {
             let name = advice::name(who);
             return terminal::line(&format!(
-                "{name} cannot read anything yet. Run `consortium space change {prefix} \
+                "{name} cannot read anything yet. If a restore has undone its removal, adopt a \
+                 rulebook without it. Otherwise run `consortium space change {prefix} \
                  --add-readers {name}` with the key of {owner}, and add --from-now if it must not \
                  read the past"
             ));

@@ -74,6 +74,7 @@ impl Holds {
     pub(super) fn add_space(&mut self, error: &ConfidentialError, reason: &str) {
         if let ConfidentialError::RevokedReader { prefix, .. }
         | ConfidentialError::Changed { prefix, .. }
+        | ConfidentialError::RolledBack { prefix }
         | ConfidentialError::NotReader { prefix } = error
         {
             self.spaces.insert(prefix.clone(), reason.to_owned());
@@ -106,6 +107,7 @@ pub(super) fn has_remedy(error: &ConfidentialError) -> bool {
         error,
         ConfidentialError::RevokedReader { .. }
             | ConfidentialError::Changed { .. }
+            | ConfidentialError::RolledBack { .. }
             | ConfidentialError::NotReader { .. }
             | ConfidentialError::NoGrant { .. }
             | ConfidentialError::BadGrant { .. }
@@ -124,6 +126,8 @@ pub(super) fn explain(error: &ConfidentialError, options: &SqlOptions) -> String
     let remedy = if let ConfidentialError::Changed { prefix, .. } = error {
         let command = trust_command(prefix, options);
         format!("If its owner confirms that, accept it for apply with `{command}`")
+    } else if let ConfidentialError::RolledBack { .. } = error {
+        "The command for that is `consortium space repair`".into()
     } else if let ConfidentialError::NotDeclared { company } = error {
         format!("Add the key of apply with `consortium client readers --add NAME --as {company}`")
     } else if let ConfidentialError::NotAdmitted { company, .. } = error {
