@@ -193,7 +193,7 @@ test("records link to each other, and show who signed them", async () => {
 
   await user.visit("space/deliveries?search=T17&group=receiver", /north 1\s+48,250\.75/);
   await user.click("north 1");
-  await user.sees(/T17\s+maker\s+north\s+48,250\.75.*total\s+48,250\.75/s);
+  await user.sees(/T17\s+maker\s+north\s+48,250\.75.*Total\s+48,250\.75/s);
   await user.colours("dark");
   await assertAccessible(user, "groups");
   await user.colours("light");
