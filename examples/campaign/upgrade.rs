@@ -3,8 +3,8 @@
 //! The members are replaced one by one, and each consents at once, so the remaining old members
 //! order and execute those consents. After each consent, a checkpoint must form and the old program
 //! must refuse to start on that member's data. The old program also keeps working as a client.
-//! Both programs write private fields throughout, and after the switch the old one must be unable
-//! to change a space behind the rulebook.
+//! Both programs write private fields until the switch. After it, the old one must be unable to
+//! change a space behind the rulebook, and the invoice that it has closed must still count.
 //!
 //! ```text
 //! git worktree add ../earlier 9f3af681
@@ -49,7 +49,7 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         }
         invoices = Some(Invoices::start(members, dir, old));
     });
-    let invoices = invoices.expect("the members have started");
+    let mut invoices = invoices.expect("the members have started");
     run.load.wait_for(plan.enough());
 
     let from = u64::from(founding_format(&run.members.genesis()));
@@ -59,9 +59,13 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         assert_eq!(run.members.end_one(number), Some(0));
         run.members.set_program(number, None);
         back(&mut run, plan, number);
+        let is_last = number + 1 == plan.members;
+        if is_last {
+            invoices.stop_old_writer();
+        }
+
         let to = (from + 1).to_string();
         status = of_member(&run, number, &["upgrade", "consent", "--format", &to]);
-        let is_last = number + 1 == plan.members;
         if is_last {
             // A restart makes a member forget the others' consents until they repeat them, so its
             // own `consent` can return before the switch.
@@ -76,6 +80,7 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         assert_excluded(&mut run, old, number);
         back(&mut run, plan, number);
         assert_client_works(&run, old, number);
+        invoices.note_upgraded(number + 1, &run.members);
         invoices.wait_for_progress(&run.members);
     }
     invoices.assert_spaces_are_governed();

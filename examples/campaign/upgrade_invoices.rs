@@ -1,6 +1,7 @@
 //! Writes records with private fields throughout `campaign upgrade`, and checks them at its end.
 //!
-//! The command lines of both releases write at once, while the members count the invoices.
+//! The command lines of both releases write at once, while the members count the invoices. The
+//! previous release has closed one invoice into books beforehand.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,8 +15,7 @@ use serde_json::{Value, json};
 
 use super::members::Members;
 
-/// The space `registers` has the keys of the ordinary load. It has no fields, so only the previous
-/// release can propose this text.
+/// The space `registers` has the keys of the ordinary load.
 const RULEBOOK: &str = r#"
 edition = 2
 
@@ -23,6 +23,7 @@ edition = 2
 prefix = "register-"
 owner = "member-0"
 writers = ["everybody"]
+fields.mark = "text"
 
 [spaces.invoices]
 owner = "member-0"
@@ -36,6 +37,13 @@ owner = "member-0"
 fields.title = "text"
 totals.invoices = { count = "invoices" }
 "#;
+
+const CLOSED_PREFIX: &str = "invoices/2026/";
+const CLOSED_KEY: &str = "invoices/2026/1";
+
+fn invoice(number: usize) -> Value {
+    json!({"order": "1", "net": number, "contact": format!("person-{number}")})
+}
 
 /// A release's command line, which runs in the directory of the campaign.
 #[derive(Clone)]
@@ -70,6 +78,17 @@ impl Program {
         for member in 0..members.count() {
             let approved = self.run(member, "rulebook propose rulebook.toml");
             approved.expect("the member approves the rulebook");
+        }
+    }
+
+    fn close_an_invoice(&self, members: &Members) {
+        let written = self.run(0, &format!("submit put {CLOSED_KEY} {}", invoice(1)));
+        written.expect("the invoice is written");
+
+        // The first round closes the record, and the second one its private fields.
+        for member in (0..members.count()).chain(0..members.count()) {
+            let close = format!("space close {CLOSED_PREFIX} --archive archive-{member}");
+            self.run(member, &close).expect("the member makes its book");
         }
     }
 }
@@ -110,7 +129,7 @@ fn write_invoices(
     while !progress.must_stop.load(Ordering::Relaxed) {
         number += 1;
         let key = format!("invoices/{member}-{number}");
-        let invoice = json!({"order": "1", "net": number, "contact": format!("person-{number}")});
+        let invoice = invoice(number);
 
         // A write can be rejected because it meets the change of the rules.
         if let Err(error) = program.run(member, &format!("submit --id {key} put {key} {invoice}")) {
@@ -127,11 +146,14 @@ fn write_invoices(
 pub(crate) struct Invoices {
     program: Program,
     old: Program,
-    writers: [Writer; 2],
+    writers: Vec<Writer>,
+    /// The invoices that were acknowledged to a program that no longer writes.
+    earlier: BTreeMap<String, Value>,
 }
 
 impl Invoices {
-    /// Starts the members, adopts a rulebook with the `old` program, and begins to write.
+    /// Starts the members, and lets the `old` program adopt a rulebook, close a book and begin to
+    /// write.
     pub(crate) fn start(members: &mut Members, dir: &Path, old: &Path) -> Self {
         let [old, program] = [old, members.program.as_path()].map(|path| Program {
             path: path.into(),
@@ -145,13 +167,30 @@ impl Invoices {
         old.adopt(RULEBOOK, members);
         let order = old.run(0, r#"submit cas --absent orders/1 {"title":"gears"}"#);
         order.expect("the order is written");
+        old.close_an_invoice(members);
         Self {
-            writers: [
-                Writer::start(program.clone(), 0),
-                Writer::start(old.clone(), 1),
-            ],
+            writers: vec![Writer::start(old.clone(), 1)],
+            earlier: BTreeMap::from([(CLOSED_KEY.to_owned(), invoice(1))]),
             program,
             old,
+        }
+    }
+
+    /// Stops the old program's writer, which could not verify the proofs of the next format.
+    pub(crate) fn stop_old_writer(&mut self) {
+        self.earlier.extend(self.writers.remove(0).stop());
+    }
+
+    /// Starts the new program's writer once f + 1 members are `upgraded`. Before that, it must
+    /// refuse to write, because too few members would keep an erasable value through its crash.
+    pub(crate) fn note_upgraded(&mut self, upgraded: usize, members: &Members) {
+        let faults = (members.count() - 1) / 3;
+        if upgraded <= faults {
+            let put = format!("submit put invoices/early {}", invoice(1));
+            let error = self.program.run(0, &put).expect_err("it is too early");
+            assert!(error.contains("needs_upgrade"), "{error}");
+        } else if upgraded == faults + 1 {
+            self.writers.push(Writer::start(self.program.clone(), 0));
         }
     }
 
@@ -164,27 +203,38 @@ impl Invoices {
         }
     }
 
-    /// Asserts that the members reject a change of a space, which the old program still sends.
+    /// Asserts that the old program cannot change a space, although it does not refuse to try.
     pub(crate) fn assert_spaces_are_governed(&self) {
         let changed = self
             .old
             .run(0, "space change orders/ --add-writers member-1");
-        let error = changed.expect_err("only a rulebook changes a space");
-        assert!(error.contains("denied"), "{error}");
+        changed.expect_err("only a rulebook changes a space");
+
+        let written = self.program.run(1, r#"submit put orders/2 {"title":"x"}"#);
+        let error = written.expect_err("member-1 is not a writer");
+        assert!(error.contains(r#""name":"denied""#), "{error}");
     }
 
     /// Asserts that every acknowledged invoice was written once and counted, and that exactly its
-    /// two parties read its private fields. Returns the numbers of invoices.
+    /// two parties read its private fields, also in the books. Returns the numbers of invoices.
     pub(crate) fn finish(self, members: &Members) -> Value {
         self.wait_for_progress(members);
-        let acknowledged = BTreeMap::from_iter(self.writers.into_iter().flat_map(Writer::stop));
+        let mut acknowledged = self.earlier;
+        acknowledged.extend(self.writers.into_iter().flat_map(Writer::stop));
+
+        let put = format!("submit put {CLOSED_PREFIX}2 {}", invoice(2));
+        let error = self.program.run(0, &put).expect_err("the prefix is closed");
+        assert!(error.contains(r#""name":"closed""#), "{error}");
 
         let totals = self.program.run(0, "get orders/1 --totals");
         let totals = totals.expect("the order has totals");
         let counted = &totals["totals"]["invoices"];
         let public = json!({"order": "1"});
         for member in 0..members.count() {
-            let listed = self.program.run(member, "list invoices/ --reveal");
+            let is_party = member < 2;
+            let partial = if is_party { "" } else { " --partial" };
+            let list = format!("list invoices/ --reveal{partial}");
+            let listed = self.program.run(member, &list);
             let listed = listed.expect("the member lists the invoices");
 
             let mut found = BTreeMap::new();
@@ -197,7 +247,7 @@ impl Invoices {
 
             assert_eq!(*counted, found.len().to_string(), "{totals}");
             for (key, invoice) in &acknowledged {
-                let visible = if member < 2 { invoice } else { &public };
+                let visible = if is_party { invoice } else { &public };
                 assert_eq!(found.get(key.as_str()), Some(visible), "{key}");
             }
         }

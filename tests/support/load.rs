@@ -160,7 +160,8 @@ impl Shared {
             }
             let number = self.number.fetch_add(1, Ordering::Relaxed);
             let key = format!("register-{}", number % REGISTERS);
-            let value = format!("{}-{number}", self.name);
+            // A space with fields accepts this value too.
+            let value = format!(r#"{{"mark":"{}-{number}"}}"#, self.name);
             let put = Operation::Put {
                 key: key.as_bytes(),
                 value: value.as_bytes(),
