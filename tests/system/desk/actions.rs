@@ -289,8 +289,9 @@ async fn tasks_outlast_a_closing_a_new_rulebook_and_a_flood() {
         "alice",
         "space close answers/2025/ --archive books --as alice",
     );
+    // Only the answer to the question 1002 stays open.
     let answers = "/v1/spaces/answers/records?only=open";
-    erp.until(answers, "/count", json!(0)).await;
+    erp.until(answers, "/count", json!(1)).await;
     let inbox = erp.get(INBOX).await.unwrap();
     assert_eq!(each(&inbox["items"], "key"), ["1001"]);
 
