@@ -153,18 +153,18 @@ fn expect(
 }
 
 #[track_caller]
-fn expect_one_round(scene: &mut Scene<'_>, near: usize, call: impl Fn(&str) -> Value) {
+fn expect_rounds(scene: &mut Scene<'_>, near: usize, rounds: usize, call: impl Fn(&str) -> Value) {
     expect(
         scene,
         near,
         |scene, _, name| drop(scene.ok(&call(name))),
-        |traffic| traffic.near_submissions == [1] && traffic.far_submissions == 0,
+        |traffic| traffic.near_submissions == [rounds] && traffic.far_submissions == 0,
     );
 }
 
 fn a_write_goes_to_the_nearest_member_after_one_round(scene: &mut Scene<'_>) {
-    expect_one_round(scene, 3, |key| write("put", key, "paid"));
-    expect_one_round(scene, 1, |key| {
+    expect_rounds(scene, 3, 1, |key| write("put", key, "paid"));
+    expect_rounds(scene, 1, 1, |key| {
         with(write("entries.write", key, "paid"), &json!({ "id": key }))
     });
 }
@@ -179,7 +179,8 @@ fn a_secret_is_written_after_few_rounds(scene: &mut Scene<'_>) {
         &json!({ "writers": [owner], "readers": [] }),
     ));
 
-    expect_one_round(scene, 2, |name| {
+    // The second round uploads the value, which f + 1 members must hold before the submission.
+    expect_rounds(scene, 2, 2, |name| {
         let put = write("put_forgettable", &format!("{people}{name}"), "Grace");
         with(put, &json!({ "id": name }))
     });
@@ -202,7 +203,8 @@ fn a_secret_is_written_after_few_rounds(scene: &mut Scene<'_>) {
     );
 }
 
-/// To check a record's types, Rust lists the rulebooks and then reads the newest one.
+/// A client reads the spaces first, and uploads the value last. To check the record's types in
+/// between, it lists the rulebooks and then reads the newest one.
 fn only_the_first_secret_record_waits_for_the_rulebook(scene: &mut Scene<'_>) {
     scene.sign_as_client_of("member-0", "owner");
     let put = |name: &str| {
@@ -214,7 +216,7 @@ fn only_the_first_secret_record_waits_for_the_rulebook(scene: &mut Scene<'_>) {
         scene,
         2,
         |scene, _, name| drop(scene.ok(&put(name))),
-        |traffic| matches!(traffic.near_submissions[..], [rounds] if rounds <= 3),
+        |traffic| matches!(traffic.near_submissions[..], [rounds] if rounds <= 4),
     );
 
     // Each command is a new client, but a library remembers the rulebook.
