@@ -222,6 +222,9 @@ async fn submit(
 ) -> Result<Done, Error> {
     let has_plain_secret = plain_private_key(&operation).is_some();
     let client = &connection.client;
+
+    // A space may have become forgettable since the client last read the spaces.
+    client.expire_spaces();
     let submitted = match id {
         Some(id) => {
             let keystore = keystore(connection.home.as_deref())?;
