@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use consortium_testing::tiered;
-use serde_json::json;
+use serde_json::Value;
 
 use super::calls::put;
 use super::drivers::{self, Rust};
@@ -118,6 +118,7 @@ impl Topic {
         const DIR: &str = "ledger/member-0";
         let archive = format!("{old}-archive");
         let place = self.place;
+        let cluster = place.read("ledger/cluster.json");
         fs::remove_file(place.path("ledger/cluster.json")).expect("removed");
         place.done(&format!("archive {archive} --dir {DIR}"));
         for process in self.dev.map(|dev| dev.0).into_iter().chain(self.members) {
@@ -140,10 +141,12 @@ impl Topic {
         let member = place.start(DIR);
         place.done(&format!("client restore --dir {DIR}"));
 
-        // A scene finds the members in the file that `dev` writes.
-        let api = place.url(DIR);
-        let cluster = json!({ "members": [{ "api": api }] }).to_string();
-        place.write("ledger/cluster.json", cluster);
+        // Scenes and commands find the member in the file that `dev` wrote. It has kept its
+        // identity and its directory.
+        let mut cluster: Value = serde_json::from_str(&cluster).expect("JSON");
+        cluster["members"][0]["api"] = place.url(DIR).into();
+        cluster["members"][0]["pid"] = Value::Null;
+        place.write("ledger/cluster.json", cluster.to_string());
         Self {
             clients: self.clients,
             ..Self::of(place, vec![member])

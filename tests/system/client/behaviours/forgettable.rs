@@ -34,41 +34,46 @@ fn all_clients_behave_alike_with_four_members() {
 }
 
 fn a_plain_value_stays_out_of_a_recreated_space(scene: &mut Scene<'_>) {
-    let (space, key) = (scene.key("people/"), scene.key("people/1"));
-    let stale = Liar::stale(&scene.members[0]);
-    scene.run(&format!("space create {space} --writers member-0"));
-    scene.connect_first_to(stale.url());
-    scene.fails(&write("transact", &key, "nothing personal"), "rejected");
-    scene.run(&format!("space remove {space}"));
-    let rules = "--writers everybody --forgettable";
-    scene.run(&format!("space create {space} {rules}"));
-    let count = scene.settle();
     let value = "Ann Example";
-    let cas = kv::Operation::CompareAndSet {
-        key: key.as_bytes(),
-        old: None,
-        new: value.as_bytes(),
-    };
-    let calls = [
-        submit(&cas),
-        write("transact", &key, value),
-        put(&key, value),
-    ];
-    if scene.is_command_line() {
-        // It has no separate command for forgettable values, and salts them by itself.
-        for call in &calls {
-            scene.ok(call);
+    // Each call has its own space, because the first one refreshes the client's list of spaces.
+    for kind in ["cas", "transact", "put"] {
+        let space = scene.key(&format!("people-{kind}/"));
+        let key = format!("{space}1");
+        let stale = Liar::stale(&scene.members[0]);
+        scene.run(&format!("space create {space} --writers member-0"));
+        scene.connect_first_to(stale.url());
+        scene.fails(&write("transact", &key, "nothing personal"), "rejected");
+
+        scene.run(&format!("space remove {space}"));
+        let rules = "--writers everybody --forgettable";
+        scene.run(&format!("space create {space} {rules}"));
+        let count = scene.settle();
+
+        let call = match kind {
+            "cas" => submit(&kv::Operation::CompareAndSet {
+                key: key.as_bytes(),
+                old: None,
+                new: value.as_bytes(),
+            }),
+            "transact" => write("transact", &key, value),
+            _ => put(&key, value),
+        };
+        // The command line salts every value. In Python and JavaScript, `transact` is that of the
+        // entries, which does so too.
+        let is_salted = scene.is_command_line() || (kind == "transact" && scene.name != "rust");
+        if is_salted {
+            scene.ok(&call);
+            assert_eq!(scene.settle(), count + 1);
+            scene.connect_to_all();
+            let sent = scene.ok(&events(count, 1, "")).to_string();
+            assert_eq!(sent.matches("forgettable:").count(), 1, "{sent}");
+            assert!(!sent.contains(value), "{sent}");
+        } else {
+            let message = scene.fails(&call, "failed");
+            assert!(message.contains("nothing was sent"), "{message}");
+            assert_eq!(scene.settle(), count);
         }
-        let sent = scene.ok(&events(count, 3, "")).to_string();
-        assert_eq!(sent.matches("forgettable:").count(), 3, "{sent}");
-        assert!(!sent.contains(value), "{sent}");
-        return;
     }
-    for call in calls {
-        let message = scene.fails(&call, "failed");
-        assert!(message.contains("nothing was sent"), "{message}");
-    }
-    assert_eq!(scene.settle(), count);
 }
 
 fn the_stated_size_limits_are_the_real_ones(scene: &mut Scene<'_>) {

@@ -366,7 +366,7 @@ fn a_write_with_an_id_is_not_signed_without_the_list_of_former_keys(scene: &mut 
 
     scene.settle();
     scene.connect_to_all();
-    assert_eq!(scene.ok(&read("history", &key)), json!([]));
+    assert_eq!(scene.ok(&read("get", &key)), Value::Null);
 }
 
 fn a_write_outlasts_a_silent_round_of_heights(scene: &mut Scene<'_>) {
