@@ -21,6 +21,7 @@ use super::readers::grants;
 use super::signatures::ReadingKeys;
 use super::{ConfidentialError, Keyring};
 
+const MARK_LABEL: &[u8] = b"consortium mark";
 const MARK_NONCE: &[u8] = b"mark";
 
 impl Keyring {
@@ -49,17 +50,43 @@ impl Keyring {
     }
 
     pub(super) fn marked_grants(&self, keys: &EpochKeys, readers: &ReadingKeys) -> Vec<Grant> {
-        let chain = self.client().shared.rules.chain().0;
-        let mut marked = Vec::new();
-        for (reader, key) in readers {
-            // This envelope is never sent, so the seed is as secret as what the grant contains.
-            let sealed = keys.seal(&keys.space().prefix, reader.as_bytes(), &chain, MARK_NONCE);
-            let sealed = sealed.expect("a space contains its own prefix");
-            let seed = sha256(&[sealed.envelope.as_slice()]).0;
+        grants_marked_for(&self.client().shared.rules.chain().0, keys, readers)
+    }
+}
 
-            let reader = ReadingKeys::from([(*reader, *key)]);
-            marked.extend(grants(keys, &reader, &mut ChaCha12Rng::from_seed(seed)));
-        }
-        marked
+fn grants_marked_for(chain: &[u8; 32], keys: &EpochKeys, readers: &ReadingKeys) -> Vec<Grant> {
+    let mut marked = Vec::new();
+    for (reader, key) in readers {
+        // This envelope is never sent, so the seed is as secret as what the grant contains. No
+        // `Sealer` can make it either, because nobody has the secret key for this signer.
+        let signer = sha256(&[MARK_LABEL, reader.as_bytes()]).0;
+        let sealed = keys.seal(&keys.space().prefix, &signer, chain, MARK_NONCE);
+        let sealed = sealed.expect("a space contains its own prefix");
+        let seed = sha256(&[sealed.envelope.as_slice()]).0;
+
+        let reader = ReadingKeys::from([(*reader, *key)]);
+        marked.extend(grants(keys, &reader, &mut ChaCha12Rng::from_seed(seed)));
+    }
+    marked
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_confidential::{Names, ReadingSecret};
+    use consortium_crypto::{Digest, PublicKey};
+
+    use super::*;
+
+    /// If this changed, writers of different releases would keep starting epochs.
+    #[test]
+    fn a_marked_grant_has_known_bytes() {
+        let rng = &mut ChaCha12Rng::from_seed([1; 32]);
+        let keys = EpochKeys::create([2; 32], b"_private/alice/deals/", Names::Visible, rng);
+        let key = ReadingSecret::derive(&[3; 32], 0).public();
+        let readers = ReadingKeys::from([(PublicKey(Digest([4; 32])), key)]);
+
+        let marked = grants_marked_for(&[5; 32], &keys.unwrap(), &readers);
+        let digest = sha256(&[marked[0].bytes.as_slice()]);
+        assert_eq!(digest.to_string(), "PLACEHOLDER");
     }
 }
