@@ -16,6 +16,7 @@ use consortium_crypto::{Digest, PublicKey};
 use consortium_engine_client::unstable::random_bytes;
 use consortium_records::{
     GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, ReaderChange, Rules, Who,
+    is_for_fields,
 };
 use rand::SeedableRng;
 use rand::rngs::ChaCha12Rng;
@@ -271,6 +272,8 @@ impl Keyring {
         self.reading_keys(&list, &step.add).await?;
 
         if change.starts_epoch || change.is_from_now || !step.remove.is_empty() {
+            self.check_none_withheld(seen, &staying, added).await?;
+
             let rng = &mut rng()?;
             let next = keys.epoch_after(space.epoch, rng);
             let next = next.map_err(<ConfidentialError>::invalid)?;
@@ -283,6 +286,38 @@ impl Keyring {
             };
         }
         Ok(step)
+    }
+
+    /// Fails if a new epoch for `staying` would reach a reader from which a repair after a restore
+    /// has withheld the current one, unless the user has `added` it. This needs no pin.
+    #[crate::compiled_once]
+    pub(super) async fn check_none_withheld(
+        &self,
+        seen: &Seen,
+        staying: &Readers,
+        added: &Readers,
+    ) -> Result<(), ConfidentialError> {
+        let space = &seen.space;
+        if !self.is_inherited(space) || is_for_fields(&space.prefix) {
+            return Ok(());
+        }
+
+        let is_withheld =
+            |key: &PublicKey| space.readers[key].first_epoch == 0 && !added.contains_key(key);
+        let Some((_, who)) = staying.iter().find(|(key, _)| is_withheld(key)) else {
+            return Ok(());
+        };
+        if self.signer_of(seen).await?.is_some() {
+            return Ok(());
+        }
+
+        let prefix = space.prefix.escape_ascii();
+        let reason = format!(
+            "a new epoch of {prefix} would let {who} read, whose removal a restore may have \
+             undone. Adopt a rulebook without it. If it should read, first run `consortium space \
+             change {prefix} --add-readers {who}`"
+        );
+        Err(ConfidentialError::Invalid { reason })
     }
 
     /// Grants the readers in `added` the epochs from `oldest` on, as far as we can read them.

@@ -98,6 +98,8 @@ impl Keyring {
             }
         }
 
+        self.check_none_withheld(seen, &staying, &step.add).await?;
+
         let mut added = self.reading_keys(&list, &step.add).await?;
         added.retain(|key, _| *key == own);
         // The ledger keeps the grants of a renamed key, but forgets its first epoch.
