@@ -71,13 +71,19 @@ fn answers(shell: &Shell, reads: &[String], dir: &str) -> Vec<(String, i32, Stri
     reads.iter().map(answer).collect()
 }
 
-/// Starts the successor in `dir`, and gives the clients their names.
-fn resume(shell: &Shell, dir: &str) -> Running {
+/// Starts the successor in `dir`, and waits until it has its forgettable values.
+fn start(shell: &Shell, dir: &str) -> Running {
     let member = shell.0.start(dir);
     shell.0.until("imported values", || {
         let carried = shell.0.path(dir).join("genesis.forgettable");
         (!carried.exists()).then_some(())
     });
+    member
+}
+
+/// Starts the successor in `dir`, and gives the clients their names.
+fn resume(shell: &Shell, dir: &str) -> Running {
+    let member = start(shell, dir);
     shell.done(&format!("client restore --dir {dir}"));
     member
 }
@@ -314,12 +320,19 @@ fn a_restore_keeps_the_format_and_names_what_it_cannot_carry() {
         ["value", damaged]
     ]);
     assert_eq!(losses(shell, "partial"), want);
-    let _successor = resume(shell, "partial");
+    let _successor = start(shell, "partial");
+    let unfinished = format!("repair_unfinished: space trust {PLANS}");
+    shell.0.says("client restore --dir partial", 1, &unfinished);
     assert_eq!(shell.done("get people/3 --dir partial"), "Edsger");
     let readers = shell.json("client readers --dir partial")["readers"].take();
     assert_eq!(readers, json!(["alice"]));
 
-    // The space that was created again is back, but without the reader that it had lost.
+    // The space that was created again is back, and its owner decides who stays a reader.
+    shell.done(&format!("space trust {PLANS} --as alice --dir partial"));
+    shell.done(&format!(
+        "space change {PLANS} --remove-readers alice/clerk --as alice --dir partial"
+    ));
+    shell.done("client restore --dir partial");
     shell.done(&format!(
         "submit put {PLANS}1 merger --as alice --dir partial"
     ));

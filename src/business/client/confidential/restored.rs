@@ -4,8 +4,8 @@
 //! than its owner remembers from the predecessor. Removed readers are then back, and even a reader
 //! that the list lacks may know the epoch's secret. The owner therefore removes every reader that
 //! its pin lacks, and starts epochs until the list is later than the pinned one. That is the first
-//! list which the writers with the same pin accept. If the pin is that of a space that had replaced
-//! the restored one, one epoch is enough, because those writers must trust the space anyway.
+//! list which the writers with the same pin accept. If the pin is that of another space with the
+//! same prefix, nothing shows which of the two is newer, so the owner must decide.
 //!
 //! Invariants:
 //! - The pin stays as it is while the space is rolled back, so an interrupted call can be repeated,
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use consortium_api::Submitted;
 use consortium_confidential::EpochKeys;
-use consortium_records::{Code, ConfidentialSpace, Operation, ReaderChange, Who};
+use consortium_records::{Code, Operation, ReaderChange, Who};
 
 use super::opener::Seen;
 use super::readers::{grants, is_applied, rng};
@@ -34,24 +34,23 @@ pub struct Repeated {
     /// Whether only a new rulebook can remove them. Until then, they stay listed without a grant
     /// for the current epoch.
     pub needs_rulebook: bool,
+    /// Whether nothing was done, because the client remembers another space with this prefix.
+    pub is_other_space: bool,
     /// The last operation, which may have been rejected or may wait for a joint owner.
     pub last: Option<Submitted>,
 }
 
 impl Keyring {
     /// Returns whether the ledger was restored from a state before the last list of readers that
-    /// this client has seen at `prefix`, which may be that of a space that was created again.
+    /// this client has seen at `prefix`. It may have been if that list is another space's.
     pub async fn is_rolled_back(&self, prefix: &[u8]) -> Result<bool, ConfidentialError> {
         let Some(seen) = self.0.opener.load(prefix, 1).await? else {
             return Ok(false);
         };
-        self.has_lost_changes(&seen.space)
-    }
 
-    fn has_lost_changes(&self, space: &ConfidentialSpace) -> Result<bool, ConfidentialError> {
         let pins = &self.0.pins;
-        let list = List::of(space);
-        let was_replaced = self.is_inherited(space) && pins.inherits_other_space(&list)?;
+        let list = List::of(&seen.space);
+        let was_replaced = self.is_inherited(&seen.space) && pins.inherits_other_space(&list)?;
         Ok(was_replaced || pins.is_rolled_back(&list)?)
     }
 
@@ -71,8 +70,11 @@ impl Keyring {
         let pins = &self.0.pins;
         let seen = self.current(prefix).await?;
         let mut list = List::of(&seen.space);
-        if !self.has_lost_changes(&seen.space)? {
-            return Ok(Repeated::default());
+        if !pins.is_rolled_back(&list)? {
+            return Ok(Repeated {
+                is_other_space: pins.inherits_other_space(&list)?,
+                ..Repeated::default()
+            });
         }
 
         let last_known = pins.inherit(&list)?;
@@ -152,11 +154,9 @@ impl Keyring {
         prefix: &[u8],
     ) -> Result<Arc<Seen>, ConfidentialError> {
         let checked = self.checked(prefix).await;
-        if let Err(ConfidentialError::Changed { .. } | ConfidentialError::RolledBack { .. }) =
-            &checked
-        {
+        if let Err(ConfidentialError::RolledBack { .. }) = &checked {
             let seen = self.current(prefix).await?;
-            if self.has_lost_changes(&seen.space)? {
+            if self.0.pins.is_rolled_back(&List::of(&seen.space))? {
                 return Ok(seen);
             }
         }

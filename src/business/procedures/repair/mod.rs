@@ -184,6 +184,8 @@ pub enum Cause {
     NeedsRulebook {
         removed: Vec<Who>,
     },
+    /// The owner remembers another space with this prefix, which may be older or newer.
+    OtherSpace,
     Failed(Error),
 }
 
@@ -444,6 +446,10 @@ impl<'a> Repair<'a> {
             }
             Err(error) => return Err(Cause::Failed(error.into())),
         };
+
+        if repeated.is_other_space {
+            return Err(Cause::OtherSpace);
+        }
 
         let removed = repeated.removed;
         if let Some(last) = repeated.last {

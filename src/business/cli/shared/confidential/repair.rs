@@ -213,6 +213,16 @@ pub(crate) fn describe(remainder: &Remainder) -> String {
             "new values are already safe, but the writers that know the space are blocked. Adopt \
              a rulebook that repeats the removal, and run `consortium space repair`",
         ),
+        Cause::OtherSpace => Failure::refused(
+            ErrorName::RepairUnfinished,
+            "this machine remembers another space with that prefix, so the restore may have \
+             brought back a removed one",
+            format!(
+                "let nobody write to it, check `consortium space readers {prefix}`, and run \
+                 `consortium space trust {prefix}`. Then run `consortium space change {prefix}` \
+                 with --remove-readers for those that must not read, or else with --new-epoch"
+            ),
+        ),
         // This machine has accepted the new key, and has not seen the latest list with the old one.
         Cause::Failed(Error::Confidential(error @ ConfidentialError::RevokedReader { .. })) => {
             let next = format!("check its readers with `consortium space trust {prefix}`");
@@ -250,6 +260,7 @@ fn describe_for_fields(fields: &str, cause: &Cause) -> String {
         | Cause::AwaitsName { .. }
         | Cause::AwaitsOwners { .. }
         | Cause::NeedsRulebook { .. }
+        | Cause::OtherSpace
         | Cause::JointOwners { .. } => {
             "each company adds its own keys with `consortium client readers --add NAME`".to_owned()
         }
