@@ -123,17 +123,27 @@ fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
     shell.done(&format!("restore {OFFLINE} --dir alice"));
     let _member = shell.0.start("alice");
     let unfinished = "repair_unfinished: rulebook*alice/viewer";
-    shell.0.says("client restore --dir alice", 1, unfinished);
+    let said = shell.0.says("client restore --dir alice", 1, unfinished);
+    assert!(said.contains("approved version 2"), "{said}");
     shell.0.says("space repair --dir alice", 1, unfinished);
     let pending = shell.done("member pending --dir alice");
     assert!(!pending.contains("alice/viewer"), "{pending}");
     shell.assert_writes_in_secret("fresh", 2, "alice", "no_grant");
+
+    // An owner that remembers nothing must not grant what the repair has withheld either.
+    let new_epoch = format!("space change {DEALS} --new-epoch --as alice --dir alice");
+    let mut command = shell.0.program(&new_epoch);
+    command.env("CONSORTIUM_HOME", shell.0.path("fresh"));
+    let refused = err(&command.output().expect("it runs"));
+    assert_error(&refused, "invalid_operation: alice/viewer");
+
     let blocked = err(&shell.write_from("informed", 3, "alice"));
     assert_error(&blocked, "readers_changed: space repair");
     assert!(!blocked.contains("space trust"), "{blocked}");
 
     adopt("'alice/billing'", "alice");
     shell.done("space repair --dir alice");
+    shell.done("client restore --dir alice");
     shell.assert_writes_in_secret("fresh", 4, "alice", "not_a_reader");
     shell.assert_writes_in_secret("informed", 5, "alice", "not_a_reader");
     private_fields_leave_the_inherited_epoch_once(&shell);

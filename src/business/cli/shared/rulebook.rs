@@ -132,6 +132,17 @@ impl Explain for Error {
                 }
                 failure
             }
+            Error::File(error) => error.into(),
+            Error::Lost { ref record, .. } => {
+                let next = format!(
+                    "before any writer resumes, adopt that rulebook or a corrected one with \
+                     `consortium rulebook propose FILE`, and repeat this command. If it was never \
+                     adopted, or `consortium rulebook export` shows all that you need, delete {} \
+                     instead",
+                    record.display()
+                );
+                Failure::refused(ErrorName::RepairUnfinished, self, next)
+            }
             Error::Outdated => Failure::refused(ErrorName::ProposalOutdated, self, propose_again),
             Error::Mismatch => Failure::violation(
                 ErrorName::ProposalMismatch,

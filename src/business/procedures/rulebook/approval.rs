@@ -17,6 +17,7 @@ use consortium_records::{
 };
 use consortium_rulebook::{Rulebook, Space};
 
+use super::approved::LastApproval;
 use super::state::{Adopted, Proposed, Records};
 use super::{Error, Plan};
 use crate::home::{self, Home};
@@ -178,6 +179,10 @@ impl<'a> Approval<'a> {
                 .insert(prefix.clone(), readers.secrets.clone());
             prepared.push((keyring, prefix, readers));
         }
+
+        // The record comes first, because the approval may count even if its result never arrives.
+        let chain = self.ledger.chain().await?;
+        LastApproval::of(self.home, &chain, &self.member)?.approve(open)?;
 
         let operation = Operation::AnswerRulebook(Box::new(answer));
         submit(self.ledger, &self.identity, &operation).await?;
@@ -372,17 +377,16 @@ async fn grant_space(keyring: &Keyring, prefix: &[u8], readers: &[Who]) -> Resul
 
 /// Records that the member with `identity` rejects `open`. For the proposer, that withdraws it.
 pub async fn reject(
-    ledger: &Ledger,
+    records: &Records<'_>,
+    home: &Home,
     identity: &SecretKey,
     open: &OpenRulebook,
 ) -> Result<(), Error> {
-    let answer = RulebookAnswer::rejection(open);
-    submit(
-        ledger,
-        identity,
-        &Operation::AnswerRulebook(Box::new(answer)),
-    )
-    .await
+    let operation = Operation::AnswerRulebook(Box::new(RulebookAnswer::rejection(open)));
+    submit(records.ledger, identity, &operation).await?;
+
+    let chain = records.ledger.chain().await?;
+    LastApproval::of(home, &chain, &records.member_of(identity)?)?.reject(open)
 }
 
 async fn submit(ledger: &Ledger, identity: &SecretKey, operation: &Operation) -> Result<(), Error> {

@@ -8,6 +8,7 @@
 
 mod agreements;
 mod approval;
+mod approved;
 mod companies;
 mod derived;
 mod documents;
@@ -26,11 +27,15 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
+
 use consortium_client::confidential::ConfidentialError;
+use consortium_datadir::member_dir::FileError;
 use consortium_records::FormError;
 use consortium_rulebook::{ExportError, Rulebook, Space};
 
 pub use self::approval::{Approval, Outcome, grant, reject};
+pub use self::approved::check_not_lost;
 pub use self::export::{Exported, export};
 pub use self::governing::Governing;
 pub use self::plan::{Depth, Plan};
@@ -68,6 +73,13 @@ pub enum Error {
     NoVersion,
     #[error("the key may be a hidden name, which must not be sent to the members")]
     HiddenName,
+    #[error(
+        "this company approved version {number} of the rulebook, which the restored ledger lacks, \
+         so the readers and writers that it removed are back"
+    )]
+    Lost { number: u64, record: PathBuf },
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error(transparent)]
     Entries(#[from] consortium_client::entries::Error),
     #[error(transparent)]

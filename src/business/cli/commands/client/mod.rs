@@ -11,7 +11,7 @@ use consortium_business_procedures::handover::{self, HandedOver, Spaces};
 use consortium_business_procedures::name_request::{AnnounceError, ClientNameRequest};
 use consortium_business_procedures::repair::Scope;
 use consortium_business_procedures::restore::share_private_fields;
-use consortium_business_procedures::survey;
+use consortium_business_procedures::{rulebook, survey};
 use consortium_cli::shared::keys::{Aftermath, Keys, NameRequestLine};
 use consortium_cli::shell::failure::Failure;
 use consortium_cli::shell::options::Common;
@@ -129,6 +129,9 @@ impl Keys for Business {
         if !restored.waiting.is_empty() {
             return Ok(());
         }
+
+        let checked = rulebook::check_not_lost(targets, home, &member.name);
+        Box::pin(checked).await.explained()?;
         repaired
     }
 }

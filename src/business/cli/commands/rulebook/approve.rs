@@ -178,7 +178,6 @@ fn names<'a>(readers: impl IntoIterator<Item = &'a Who>) -> String {
 
 pub(super) async fn reject(
     common: &Common,
-    targets: &Targets,
     records: &Records<'_>,
     which: &Path,
     signing: &Signing,
@@ -190,7 +189,8 @@ pub(super) async fn reject(
     };
     let identity = signing.or_member(common, Some(&open.proposer))?;
     let is_own = records.member_of(&identity).explained()? == open.proposer;
-    rulebook::reject(targets, &identity, &open)
+    let home = Home::from_environment(None);
+    rulebook::reject(records, &home, &identity, &open)
         .await
         .explained()?;
 

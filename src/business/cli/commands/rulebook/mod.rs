@@ -121,7 +121,7 @@ async fn with_ledger(common: &Common, command: &RulebookCommand) -> Result<(), F
             approve::approve(common, &targets, &records, which, signing).await
         }
         RulebookCommand::Reject { which, signing } => {
-            approve::reject(common, &targets, &records, which, signing).await
+            approve::reject(common, &records, which, signing).await
         }
         RulebookCommand::Show { which: None } => show::overview(common, &records).await,
         RulebookCommand::Show { which: Some(which) } => show::text(common, &records, which).await,

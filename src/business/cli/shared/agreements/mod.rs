@@ -181,7 +181,7 @@ pub(crate) async fn result_of(
         Ok(Operation::Accept(..)) if result.code == Code::StaleEpoch as u16 => {
             "ask for a new agreement. If the space is blocked, its owner must first run \
              `consortium client accept` or `consortium space repair`. If the ledger was restored, \
-             first have each company run `consortium client restore`, and accept again"
+             each company must run `consortium client restore` before it is proposed again"
                 .into()
         }
         Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![

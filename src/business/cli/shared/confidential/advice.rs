@@ -219,9 +219,11 @@ where
             ". Otherwise ask the owner, outside the ledger, whether that is intended. If so, run ",
             on_ledger(format!("space trust {}", word(&prefix))),
         ],
-        ConfidentialError::RolledBack { .. } => next![
+        ConfidentialError::RolledBack { prefix } => next![
             "ask the owner to run ",
             for_partner("space repair"),
+            ". If that finds nothing, the owner must repeat the lost removals, and then run ",
+            change(&prefix, "--new-epoch"),
             ". Do not trust the space instead, because that could readmit a removed reader",
         ],
         ConfidentialError::Absent { .. } => {

@@ -27,6 +27,8 @@ pub(super) const OBSERVER: &str = "observer";
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) const START_TIME_MAX: Duration = Duration::from_secs(120);
 pub(super) const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// The directory in which a keystore records the rulebooks that its company has approved.
+const APPROVALS: &str = "approved-rulebooks";
 /// Operators often run these commands with only their own member, which takes fewer requests.
 const ADMINISTRATIVE_COMMANDS: [&str; 4] =
     ["rulebook", "client add", "client readers", "client accept"];
@@ -317,7 +319,13 @@ impl Ledger {
         }
         self.start_members(Company::ALL).await?;
         for &company in Company::ALL {
-            self.run(company, "client restore").await?.success()?;
+            // The archive is complete, so a missing rulebook is one that was never adopted.
+            let mut restored = self.run(company, "client restore").await?;
+            if restored.code != 0 && restored.stderr.contains(APPROVALS) {
+                fs::remove_dir_all(format!("{}/{APPROVALS}", home(company)))?;
+                restored = self.run(company, "client restore").await?;
+            }
+            restored.success()?;
 
             // A new member directory learns from its job where the closed books are.
             let own = archive(company);
