@@ -58,7 +58,7 @@ fn grants_marked_for(chain: &[u8; 32], keys: &EpochKeys, readers: &ReadingKeys) 
     let mut marked = Vec::new();
     for (reader, key) in readers {
         // This envelope is never sent, so the seed is as secret as what the grant contains. No
-        // `Sealer` can make it either, because nobody has the secret key for this signer.
+        // `Sealer` can produce it, because its signer is a hash and not the key of any client.
         let signer = sha256(&[MARK_LABEL, reader.as_bytes()]).0;
         let sealed = keys.seal(&keys.space().prefix, &signer, chain, MARK_NONCE);
         let sealed = sealed.expect("a space contains its own prefix");
