@@ -80,7 +80,10 @@ class Client(Blocking[AsyncClient]):
         It finds the other members through one of `urls`, unless `discover` is False.
         """
         access: Access = "discover" if discover else "listed"
-        return cls(urls, genesis, key, timeout=timeout, access=access, grouping=grouping)
+        client = cls(urls, genesis, key, timeout=timeout, access=access, grouping=grouping)
+        # The members at `urls` may have left by the time of the first call.
+        finish(client._inner._connection.call("connect"))
+        return client
 
     def __enter__(self) -> Self:
         return self
