@@ -2,6 +2,7 @@
 
 import java.util.Map;
 import org.openapitools.client.ApiClient;
+import org.openapitools.client.ApiException;
 import org.openapitools.client.api.DefaultApi;
 import org.openapitools.client.model.*;
 
@@ -22,19 +23,28 @@ class WriteAndRead {
             assert written.getSequence().toString().equals(written.getSequenceText()) : written;
         } while (written.getSequence().toBigInteger().bitLength() < 64);
 
-        assert api.value("from/java", true, null, null, null, null, null).getValue().equals("hello");
-        var found = api.transaction(written.getClient(), written.getSequence(), true, null);
+        var read = api.value("from/java", true, null, null, null, null, null, null);
+        assert read.getValue().equals("hello") : read;
+        var found = api.transaction(written.getClient(), written.getSequence(), true, null, null);
         assert found.getHeight().equals(written.getHeight()) : found;
-        var stored = api.block(written.getHeight(), null, null).getTransactions().get(0);
+        var stored = api.block(written.getHeight(), null, null, null).getTransactions().get(0);
         assert ((Map<?, ?>) stored.getOperation()).containsKey("put") : stored;
-        var listed = api.callList("from/j", null, null, null, null, null, null, null, null, null, null);
+        var listed = api.callList(
+            "from/j", null, null, null, null, null, null, null, null, null, null, null);
         assert listed.getEntries().size() == 1;
         assert api.status().getStatus().getName().equals("alice");
         assert api.health().getName().equals("alice");
 
         var space = new RecordsOperationCreateSpace().prefix("java/").addWritersItem("alice");
         var create = new OperationOperation(new RecordsOperation().createSpace(space));
-        var denied = api.submit(new Operation().operation(create), null, null).getSubmitted();
-        assert denied.getResult().getCodeName().equals("denied") : denied;
+        try {
+            api.submit(new Operation().operation(create), null, null);
+            throw new AssertionError("a key without a name has created a space");
+        } catch (ApiException error) {
+            assert error.getCode() == 422 : error;
+            var body = error.getResponseBody();
+            var denied = client.getObjectMapper().readValue(body, Submitted.class);
+            assert denied.getResult().getCodeName().equals("denied") : denied;
+        }
     }
 }

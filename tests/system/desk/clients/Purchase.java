@@ -78,7 +78,8 @@ public class Purchase {
             cursor = batch.getCursor();
         }
         List<String> filter = List.of("order:eq:" + number);
-        var invoices = maker.listRecords("invoices", filter, null, null, null, null, null, null);
+        var invoices = maker.listRecords(
+            "invoices", filter, null, null, null, null, null, null, null, null, null, null);
         assert invoices.getTotals().get("cents").equals("120000");
     }
 }
