@@ -33,10 +33,6 @@ edition = 2
 owner = "alice"
 writers = ["alice/desk"]
 fields = { cents = "integer" }
-
-[spaces.people]
-owner = "alice"
-forgettable = true
 """
 
 member = Pod("member")

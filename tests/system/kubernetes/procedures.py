@@ -80,6 +80,7 @@ def wait_for_health() -> None:
 
 def close_books() -> None:
     alice = member["member"]
+    consortium(alice, "space create people/ --writers alice --forgettable --as alice")
     for number, name in enumerate(["Lovelace", "Turing"]):
         consortium(alice, f"submit put people/2026/{number} {name} --as alice")
 
