@@ -123,6 +123,17 @@ fn delete_versions(store: &Store, part: &str) {
     }
 }
 
+/// Deletes the objects of `bucket` whose names contain `part`.
+fn delete_objects(store: &Store, bucket: &str, part: &str) {
+    let listing = store.ask_s3("GET", &format!("/{bucket}?max-keys=1000"));
+    for entry in listing.split("<Key>").skip(1) {
+        let (key, _) = entry.split_once('<').expect("a key");
+        if key.contains(part) {
+            store.ask_s3("DELETE", &format!("/{bucket}/{key}"));
+        }
+    }
+}
+
 #[test]
 #[ignore = "long: the next test also has a bucket with versions"]
 fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_buckets() {
@@ -164,10 +175,14 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
     });
 
     // A second archive needs a job before it can get a book.
+    let second = &format!("archive s3://second/a {MEMBER}");
+    let move_to_second = || {
+        scene.done(second);
+        scene.done(&format!("space close p/ --archive s3://second/a {MEMBER}"));
+        assert_eq!(scene.done(&get("Cyd", "s3://second/a")), "Cyd-Example\n");
+    };
     store.ask_s3("PUT", "/second");
-    scene.done(&format!("archive s3://second/a {MEMBER}"));
-    scene.done(&format!("space close p/ --archive s3://second/a {MEMBER}"));
-    assert_eq!(scene.done(&get("Cyd", "s3://second/a")), "Cyd-Example\n");
+    move_to_second();
     scene.done(archive);
 
     // Another server lacks this bucket too, which says nothing about the copy.
@@ -178,21 +193,28 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
     assert!(!said.contains("no longer claims"), "{said}");
     assert!(!said.contains("ReadWritePaths"), "{said}");
 
-    let listing = store.ask_s3("GET", "/second?max-keys=1000");
-    for entry in listing.split("<Key>").skip(1) {
-        let (key, _) = entry.split_once('<').expect("a key");
-        store.ask_s3("DELETE", &format!("/second/{key}"));
-    }
+    // The first archive still has the book, so its copy takes the place of the lost one.
+    delete_objects(&store, "second", "");
     store.ask_s3("DELETE", "/second");
     scene.ends(
         archive,
-        1,
-        "books_not_kept: no longer claims to have its own copy",
+        0,
+        "no longer claims to have its own copy*confirmed the copy of p/ at s3://kept/",
     );
-    scene.ends(archive, 1, "books_not_kept: its bucket is gone");
 
+    // After a complete move, the second bucket has the only copy.
     store.ask_s3("PUT", "/second");
-    scene.ends(archive, 0, "confirmed the copy of p/ at s3://second/a");
+    move_to_second();
+    delete_objects(&store, "kept", "/books/");
+    delete_objects(&store, "second", "");
+    store.ask_s3("DELETE", "/second");
+    for is_first_run in [true, false] {
+        let output = scene.run(second);
+        let said = err(&output);
+        assert_ne!(code(&output), 0, "{said}");
+        assert!(said.contains("its bucket is gone"), "{said}");
+        assert_eq!(said.contains("no longer claims"), is_first_run, "{said}");
+    }
 }
 
 #[test]
@@ -348,8 +370,7 @@ fn cancelled_books_are_discarded_after_another_closing_and_the_last_keeper_is_na
     let shown = place.json("space show --dir ledger/member-1");
     let confirm =
         json!({"confirm_closing": {"prefix": "p/", "content": shown["closings"][0]["content"]}});
-    let (status, body) = place.post("ledger/member-0", &json!({ "operation": confirm }));
-    assert_eq!(status, 200, "{body}");
+    done(&format!("submit {confirm} --as member-0"));
 
     let leave = format!("member leave {partner}");
     scene.ends(&leave, 1, "last_copy");

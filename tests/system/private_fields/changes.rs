@@ -325,7 +325,13 @@ fn fields_whose_readers_are_swapped_stay_readable_until_they_are_moved() {
     shell.run("submit set invoices/1 bid=low --as bob", 0);
 
     shell.adopt(&with_readers("buyer", "seller"));
-    shell.run("submit set invoices/1 ask=high --as alice", 0);
+
+    // Only the new reader can write the part that would pass this value on.
+    shell.fails(
+        "submit set invoices/1 ask=high --as alice",
+        1,
+        "invalid_record: has given ask other readers",
+    );
     shell.run("submit set invoices/1 status=paid --as carol", 0);
     assert_lacks(
         &shell.says("get invoices/1 --as alice", 0, &["high"]),
