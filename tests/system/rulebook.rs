@@ -410,6 +410,8 @@ fn a_closing_ignores_a_former_member_and_a_plan_names_the_agreements_on_closed_k
         ledger.done(&line)[..64].to_owned()
     });
     ledger.done("space close stock/a/ --archive books --force --as alice");
+    // The members would otherwise serve the closed key from the book.
+    fs::remove_dir_all(ledger.place.path("books")).expect("the books are deleted");
 
     let expected = [
         &format!("The agreement {closed} of alice was not tried")[..],
