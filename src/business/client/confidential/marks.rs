@@ -87,6 +87,7 @@ mod tests {
 
         let marked = grants_marked_for(&[5; 32], &keys.unwrap(), &readers);
         let digest = sha256(&[marked[0].bytes.as_slice()]);
-        assert_eq!(digest.to_string(), "PLACEHOLDER");
+        let expected = "70d39c54138d637cef507226a91871d190deedaf6aef3231cd724f258e18ffd6";
+        assert_eq!(digest.to_string(), expected);
     }
 }
