@@ -189,7 +189,7 @@ impl<'a> Approval<'a> {
         for (keyring, prefix, readers) in &prepared {
             keyring.expect_readers(readers)?;
             // If this was the last approval, the keyring pins the new readers, so that it can
-            // repeat a removal after a restore. The approval stands even if this fails.
+            // repeat a removal after a restore. The approval counts even if this fails.
             Box::pin(keyring.sealer(prefix)).await.ok();
         }
         Ok(())
