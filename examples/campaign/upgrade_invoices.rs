@@ -210,7 +210,9 @@ impl Invoices {
             .run(0, "space change orders/ --add-writers member-1");
         changed.expect_err("only a rulebook changes a space");
 
-        let written = self.program.run(1, r#"submit put orders/2 {"title":"x"}"#);
+        // The check of the history would take a plain put for one of the ordinary load.
+        let write = r#"submit cas --absent orders/2 {"title":"x"}"#;
+        let written = self.program.run(1, write);
         let error = written.expect_err("member-1 is not a writer");
         assert!(error.contains(r#""name":"denied""#), "{error}");
     }
