@@ -206,6 +206,8 @@ fn old_versions_and_a_deleted_bucket_are_reported_and_a_book_moves_between_bucke
     store.ask_s3("PUT", "/second");
     move_to_second();
     delete_objects(&store, "kept", "/books/");
+    fs::remove_file(place.path("ledger/member-0/books.json")).unwrap();
+    scene.done(second);
     delete_objects(&store, "second", "");
     store.ask_s3("DELETE", "/second");
     for is_first_run in [true, false] {
