@@ -26,6 +26,7 @@ const DIRECT_READERS: &[(&str, &[&str])] = &[
             "src/business/client/entries/records/saved_sums.rs",
             "src/client/keystore/",
             "src/tools/procedures/client_changes.rs",
+            "src/business/procedures/rulebook/approved.rs",
             "src/client/verify/view_file.rs",
             "src/business/deliver/store.rs",
             "src/business/desk/access/files.rs",

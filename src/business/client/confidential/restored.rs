@@ -9,7 +9,7 @@
 //!
 //! Invariants:
 //! - The pin stays as it is while the space is rolled back, so an interrupted call can be repeated,
-//!   and no other call grants anything. Enforced by `Pins::update`.
+//!   and no other call grants anything. Enforced by `update`.
 //! - No list with a removed reader is signed. Enforced by `change_list`.
 
 use std::sync::Arc;
