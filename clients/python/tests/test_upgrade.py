@@ -37,7 +37,8 @@ class WholePages(Ledger):
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()
-        cls().client().transact({f"r/{number:03}": "x" * 100 for number in range(200)})
+        # They fit into one response to a listing.
+        cls().client().transact({f"r/{number:03}": "x" * 250 for number in range(50, 140)})
 
     def test_a_file_with_other_records_is_made_only_on_request(self) -> None:
         entries = self.client().entries()
@@ -50,7 +51,7 @@ class WholePages(Ledger):
         ledger = self.client()
         whole = ledger.genesis.check(ledger.list("r/").first.proof or {})
         assert isinstance(whole, Page)
-        self.assertEqual((len(whole.items), whole.next), (200, None))
+        self.assertEqual((len(whole.items), whole.next), (90, None))
         r = Reader(bytes.fromhex(whole.proof["map"]))
         head, pages = r.take(33) + part(r.part()) + part(r.part()), []
         while r.left:
