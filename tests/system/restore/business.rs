@@ -131,11 +131,13 @@ fn a_reader_that_a_restored_rulebook_names_again_gets_no_new_values() {
     shell.assert_writes_in_secret("fresh", 2, "alice", "no_grant");
 
     // An owner that remembers nothing must not grant what the repair has withheld either.
-    let new_epoch = format!("space change {DEALS} --new-epoch --as alice --dir alice");
-    let mut command = shell.0.program(&new_epoch);
-    command.env("CONSORTIUM_HOME", shell.0.path("fresh"));
-    let refused = err(&command.output().expect("it runs"));
-    assert_error(&refused, "invalid_operation: alice/viewer");
+    for change in ["--new-epoch", "--add-readers alice/billing"] {
+        let line = format!("space change {DEALS} {change} --as alice --dir alice");
+        let mut command = shell.0.program(&line);
+        command.env("CONSORTIUM_HOME", shell.0.path("fresh"));
+        let refused = err(&command.output().expect("it runs"));
+        assert_error(&refused, "invalid_operation: alice/viewer");
+    }
 
     let blocked = err(&shell.write_from("informed", 3, "alice"));
     assert_error(&blocked, "readers_changed: space repair");

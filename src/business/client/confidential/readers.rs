@@ -271,9 +271,10 @@ impl Keyring {
         step.add.retain(|key, who| staying.get(key) != Some(who));
         self.reading_keys(&list, &step.add).await?;
 
-        if change.starts_epoch || change.is_from_now || !step.remove.is_empty() {
-            self.check_none_withheld(seen, &staying, added).await?;
+        // Even a change without an epoch signs the list, which would end the withholding.
+        self.check_none_withheld(seen, &staying, added).await?;
 
+        if change.starts_epoch || change.is_from_now || !step.remove.is_empty() {
             let rng = &mut rng()?;
             let next = keys.epoch_after(space.epoch, rng);
             let next = next.map_err(<ConfidentialError>::invalid)?;
@@ -288,8 +289,8 @@ impl Keyring {
         Ok(step)
     }
 
-    /// Fails if a new epoch for `staying` would reach a reader from which a repair after a restore
-    /// has withheld the current one, unless the user has `added` it. This needs no pin.
+    /// Fails if `staying` has a reader from which a repair after a restore has withheld the current
+    /// epoch, unless the user has `added` it. This needs no pin.
     #[crate::compiled_once]
     pub(super) async fn check_none_withheld(
         &self,
@@ -313,7 +314,7 @@ impl Keyring {
 
         let prefix = space.prefix.escape_ascii();
         let reason = format!(
-            "a new epoch of {prefix} would let {who} read, whose removal a restore may have \
+            "this change of {prefix} could let {who} read, whose removal a restore may have \
              undone. Adopt a rulebook without it. If it should read, first run `consortium space \
              change {prefix} --add-readers {who}`"
         );
